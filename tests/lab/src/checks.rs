@@ -3,3 +3,4 @@
 pub mod compare;
 pub mod differential;
 pub mod order;
+pub mod runbooks;

@@ -33,7 +33,7 @@ use rustix::{
     thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid},
 };
 
-pub use checks::{compare, differential, order};
+pub use checks::{compare, differential, order, runbooks};
 pub use clients::client::{Client, ClientOptions, Departure, Event, Members, Report, settle};
 pub use clients::dialogue::{compile, compile_file};
 pub use clients::evs::{EvsClient, EvsLibrary, EvsReport};

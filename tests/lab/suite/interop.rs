@@ -14,6 +14,7 @@ mod pcs;
 mod proxmox;
 mod qdevice;
 mod rolling_restart;
+mod runbooks;
 mod rust_corosync;
 mod takeover;
 mod tools;
@@ -32,6 +33,7 @@ pub(crate) fn tests() -> Vec<Test> {
         proxmox::tests(),
         qdevice::tests(),
         rolling_restart::tests(),
+        runbooks::tests(),
         rust_corosync::tests(),
         takeover::tests(),
         tools::tests(),

@@ -59,6 +59,7 @@ const SMOKE: &[&str] = &[
 
 const EXCLUSIVE: &[&str] = &[
     "interop::differential::",
+    "interop::runbooks::",
     "system::applications::control::",
     "system::applications::order::",
     "system::applications::replicated::a_newcomer",

@@ -161,7 +161,7 @@ fn repeated(disruption: Disruption, seconds: f64, times: u32) -> Fault {
 /// Runs the cases, and prints a row for each.
 fn compare(cases: &[Case], slack: Duration) -> Vec<Comparison> {
     let is_decided = |case: &Case, symptom| decision(case, symptom).is_some();
-    let comparisons = differential::run(cases, parallel_cases(), slack, is_decided);
+    let comparisons = differential::run(cases, parallel_cases(14), slack, is_decided);
     println!("| case | corosync | this daemon | worse (in some trials only) |\n|---|---|---|---|");
     for comparison in &comparisons {
         println!("{comparison}");
@@ -170,7 +170,7 @@ fn compare(cases: &[Case], slack: Duration) -> Vec<Comparison> {
 }
 
 /// The clusters mostly wait, so memory is the limit: corosync locks about 80 MB on each node.
-fn parallel_cases() -> usize {
+pub(super) fn parallel_cases(most: usize) -> usize {
     let text = fs::read_to_string("/proc/meminfo").expect("read the kernel's memory statistics");
     let line = text
         .lines()
@@ -181,7 +181,7 @@ fn parallel_cases() -> usize {
         .trim()
         .parse()
         .expect("a size in kB");
-    (kilobytes / 600_000).clamp(1, 14)
+    (kilobytes / 600_000).clamp(1, most)
 }
 
 fn print_figures(comparisons: &[Comparison]) {

@@ -1,0 +1,104 @@
+//! Plays the same faults and the same administration on Debian's corosync and on our daemon, side
+//! by side, and compares what `corosync-quorumtool` shows after each round of a [`Script`].
+//!
+//! The rule: our daemon ends at least as well as corosync. It may withhold quorum or votes only if
+//! absent nodes could have quorum, which the test works out by itself ([`Exception`]). Then the
+//! tool has to say so, and one `corosync-quorumtool -e` has to end it.
+
+mod exception;
+mod file;
+mod random;
+mod script;
+mod site;
+mod status;
+mod testbed;
+mod trial;
+mod verdict;
+
+use std::{sync::Mutex, thread};
+
+pub use self::{
+    exception::Exception,
+    random::random_script,
+    script::Script,
+    status::Status,
+    trial::{Ending, Forced, Trial},
+    verdict::Symptom,
+};
+use crate::ATTEMPTS;
+
+/// A script with its name.
+#[derive(Clone, Debug)]
+pub struct Runbook {
+    /// Also names the file with the logs.
+    pub name: String,
+    /// What happens.
+    pub script: Script,
+    /// How often our daemon may need a `corosync-quorumtool -e` that corosync does not need. Each
+    /// time takes an [`Exception`], too.
+    pub forces_max: usize,
+}
+
+/// The trials of one runbook.
+///
+/// Overlapping faults race with the daemons' timers, so two clusters of the same daemon can end
+/// differently. Unless the first trial holds, the runbook is played again, and two trials decide.
+/// A split brain or a crash counts at first sight.
+#[derive(Debug)]
+pub struct Outcome {
+    /// What was played.
+    pub runbook: Runbook,
+    /// At least one.
+    pub trials: Vec<Trial>,
+}
+
+impl Outcome {
+    fn new(runbook: Runbook) -> Self {
+        let mut outcome = Self {
+            runbook,
+            trials: Vec::new(),
+        };
+        for number in 1..=ATTEMPTS {
+            let trial = Trial::run(&outcome.runbook, number);
+            println!("{}: {trial}", outcome.runbook.name);
+            let is_decisive = trial.ending.is_decisive();
+            outcome.trials.push(trial);
+            if is_decisive || outcome.holds() || outcome.count(Ending::is_worse) > 1 {
+                break;
+            }
+        }
+        outcome
+    }
+
+    /// Whether more trials held than ended worse.
+    #[must_use]
+    pub fn holds(&self) -> bool {
+        self.count(Ending::holds) > self.count(Ending::is_worse)
+    }
+
+    /// Whether our daemon ended worse in some trial.
+    #[must_use]
+    pub fn was_worse(&self) -> bool {
+        self.count(Ending::is_worse) > 0
+    }
+
+    fn count(&self, is_counted: fn(&Ending) -> bool) -> usize {
+        let trials = self.trials.iter();
+        trials.filter(|trial| is_counted(&trial.ending)).count()
+    }
+}
+
+/// Plays the runbooks, `parallel` at a time, and prints a line after each trial.
+#[must_use]
+pub fn run(runbooks: Vec<Runbook>, parallel: usize) -> Vec<Outcome> {
+    let waiting = Mutex::new(runbooks.into_iter());
+    let next = || waiting.lock().expect("no panic with this lock").next();
+    let work = || -> Vec<_> { std::iter::from_fn(next).map(Outcome::new).collect() };
+    thread::scope(|scope| {
+        let workers: Vec<_> = (0..parallel).map(|_| scope.spawn(work)).collect();
+        workers
+            .into_iter()
+            .flat_map(|worker| worker.join().expect("the clusters can be set up"))
+            .collect()
+    })
+}

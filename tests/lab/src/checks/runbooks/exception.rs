@@ -1,0 +1,205 @@
+//! Decides whether absent nodes could have quorum, as far as the members of a partition can know.
+//!
+//! It reasons from the steps, and from the partitions that have had quorum. It shares no code with
+//! the daemon, and reads none of the daemon's reasons.
+
+use std::collections::BTreeMap;
+
+use super::{
+    file::{Feature, File, Hosts},
+    script::{Action, Step},
+    verdict::Partition,
+};
+use crate::NodeNumber;
+
+/// Why our daemon may withhold quorum or votes that corosync gives.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Exception {
+    /// The absent nodes win by votes that were in use earlier, and may still count by those.
+    EarlierVotes,
+    /// They have half of the votes of an earlier file. If an edit gave quorum to this half, the
+    /// same edit could have given it to them.
+    OtherHalf,
+    /// They win together with members that have a new state directory. Those may have agreed to
+    /// leave the cluster to the absent nodes, and have forgotten it.
+    LostState,
+}
+
+/// The ways of counting votes that a cluster has used.
+#[derive(Debug, Default)]
+pub(super) struct History {
+    rules: Vec<Rule>,
+    /// The hosts whose present state directories have been in a partition with quorum.
+    informed: Hosts,
+}
+
+#[derive(Debug)]
+struct Rule {
+    file: File,
+    /// Those of the file, unless a command or `last_man_standing` has changed them.
+    votes: BTreeMap<NodeNumber, u32>,
+    /// The hosts that know that nobody can win by this rule any more.
+    witnesses: Hosts,
+}
+
+impl History {
+    pub(super) fn apply(&mut self, step: &Step) {
+        match step {
+            // A new cluster owes nothing to the old one.
+            Step::Setup(file) => {
+                self.rules = vec![Rule::of(file)];
+                self.informed.clear();
+            }
+            Step::Each(Action::Reinstall, hosts) => {
+                self.informed = &self.informed - hosts;
+                for rule in &mut self.rules {
+                    rule.witnesses = &rule.witnesses - hosts;
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Notes that a partition has had quorum.
+    pub(super) fn record(&mut self, partition: &Partition) {
+        let members = &partition.members;
+        let current = Rule::in_use(partition);
+        for rule in &mut self.rules {
+            if !rule.is_in_doubt(members) || rule.rivals(members, &partition.file).is_none() {
+                rule.witnesses.extend(members);
+            }
+        }
+        self.rules.push(current);
+        self.informed.extend(members);
+    }
+
+    /// Why the members, which run with this file, cannot rule out that absent nodes have quorum.
+    pub(super) fn exception(&self, members: &Hosts, file: &File) -> Option<Exception> {
+        let informed = members & &self.informed;
+        let judge = |rule: &Rule| {
+            let is_anyone_absent = rule.votes_outside(members) > 0;
+            let has_forgotten = rule.votes_outside(&informed) > rule.votes_outside(members);
+            let lost_state = is_anyone_absent && has_forgotten && rule.is_won_without(&informed);
+            rule.rivals(members, file)
+                .or(lost_state.then_some(Exception::LostState))
+        };
+        let in_doubt = self.rules.iter().filter(|rule| rule.is_in_doubt(members));
+        in_doubt.filter_map(judge).min()
+    }
+}
+
+impl Rule {
+    fn of(file: &File) -> Self {
+        Self {
+            file: file.clone(),
+            votes: file.ids.keys().map(|&host| (host, 1)).collect(),
+            witnesses: Hosts::new(),
+        }
+    }
+
+    /// How corosync counts in this partition.
+    fn in_use(partition: &Partition) -> Self {
+        let Partition {
+            members,
+            file,
+            theirs,
+            ..
+        } = partition;
+        let mut rule = Self::of(file);
+        for (&host, id) in &file.ids {
+            if let Some(&votes) = theirs.members.get(id) {
+                rule.votes.insert(host, votes);
+            }
+        }
+        if file.has(Feature::LastManStanding) {
+            rule.votes.retain(|host, _| members.contains(host));
+        }
+        rule
+    }
+
+    fn is_in_doubt(&self, members: &Hosts) -> bool {
+        self.witnesses.is_disjoint(members)
+    }
+
+    /// Whether absent nodes could have quorum by this rule, beside members that count by `file`.
+    fn rivals(&self, members: &Hosts, file: &File) -> Option<Exception> {
+        let absent = self.votes_outside(members);
+        // One rule gives quorum to one side, or with `two_node` to both by design.
+        if absent == 0 || (self.file == *file && self.votes == Self::of(file).votes) {
+            return None;
+        }
+        if self.is_won_without(members) {
+            return Some(Exception::EarlierVotes);
+        }
+        let is_tie = 2 * absent == self.total() && !self.file.has(Feature::AutoTieBreaker);
+        (is_tie && self.file != *file).then_some(Exception::OtherHalf)
+    }
+
+    /// Whether all other hosts and the device have quorum.
+    fn is_won_without(&self, hosts: &Hosts) -> bool {
+        let votes = self.votes_outside(hosts) + self.file.device_votes();
+        let lowest = self.votes.keys().min_by_key(|host| self.file.ids[host]);
+        let has_lowest = lowest.is_some_and(|host| !hosts.contains(host));
+        let wins_tie = self.file.has(Feature::TwoNode)
+            || (self.file.has(Feature::AutoTieBreaker) && has_lowest);
+        2 * votes > self.total() || (2 * votes == self.total() && wins_tie)
+    }
+
+    fn votes_outside(&self, hosts: &Hosts) -> u32 {
+        let outside = self.votes.iter().filter(|(host, _)| !hosts.contains(host));
+        outside.map(|(_, votes)| votes).sum()
+    }
+
+    fn total(&self) -> u32 {
+        self.votes.values().sum::<u32>() + self.file.device_votes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::file::hosts, *};
+
+    #[test]
+    fn an_edit_is_excused_only_if_the_absent_nodes_could_win() {
+        for (old, new, expected) in [
+            ("abc", "ab", None),
+            ("abc", "a", Some(Exception::EarlierVotes)),
+            ("abc lms", "ab lms", Some(Exception::EarlierVotes)),
+            ("ab two_node", "a", Some(Exception::EarlierVotes)),
+            ("abcd", "ab", Some(Exception::OtherHalf)),
+            ("abcd auto_tie_breaker", "ab", None),
+            ("abcd auto_tie_breaker", "cd", Some(Exception::EarlierVotes)),
+            ("acd ids=123", "abcd", None),
+        ] {
+            let found = founded(old).exception(&file(new).hosts(), &file(new));
+            assert_eq!(found, expected, "{old} becomes {new}");
+        }
+    }
+
+    #[test]
+    fn a_failure_alone_is_no_excuse() {
+        for text in ["ab two_node", "ab ffsplit", "abc lms"] {
+            assert_eq!(founded(text).exception(&hosts("a"), &file(text)), None);
+        }
+    }
+
+    #[test]
+    fn a_lost_state_directory_is_an_excuse_only_while_a_node_is_absent() {
+        let mut history = founded("abc");
+        history.apply(&Step::Each(Action::Reinstall, hosts("bc")));
+        let exception = |members| history.exception(&hosts(members), &file("abc"));
+        assert_eq!(exception("ab"), Some(Exception::LostState));
+        assert_eq!(exception("abc"), None);
+    }
+
+    fn founded(text: &str) -> History {
+        History {
+            rules: vec![Rule::of(&file(text))],
+            informed: file(text).hosts(),
+        }
+    }
+
+    fn file(text: &str) -> File {
+        File::parse(&text.split(' ').collect::<Vec<_>>())
+    }
+}

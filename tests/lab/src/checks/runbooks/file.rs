@@ -1,0 +1,173 @@
+//! A `corosync.conf`, as far as scripts vary it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    path::Path,
+};
+
+use crate::{
+    Network, NodeNumber,
+    qdevice::{self, DeviceSpec},
+};
+
+/// Machines, by the last byte of their addresses. Scripts name them by letters, because their node
+/// ids can change.
+pub(super) type Hosts = BTreeSet<NodeNumber>;
+
+/// Parses letters such as `abd`.
+pub(super) fn hosts(letters: &str) -> Hosts {
+    let is_valid = letters.bytes().all(|letter| letter.is_ascii_lowercase());
+    assert!(is_valid, "{letters:?} names no hosts");
+    letters.bytes().map(|letter| letter - b'a' + 1).collect()
+}
+
+pub(super) fn letter(host: NodeNumber) -> char {
+    char::from(b'a' + host - 1)
+}
+
+pub(super) fn letters(hosts: &Hosts) -> String {
+    hosts.iter().copied().map(letter).collect()
+}
+
+/// The node list and the options of a file.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) struct File {
+    /// The node id of each listed host.
+    pub(super) ids: BTreeMap<NodeNumber, u32>,
+    pub(super) features: BTreeSet<Feature>,
+}
+
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) enum Feature {
+    TwoNode,
+    WaitForAll,
+    LastManStanding,
+    AutoTieBreaker,
+    Ffsplit,
+    Lms,
+    LongToken,
+}
+
+impl File {
+    /// Parses words such as `acd ids=123 wait_for_all`. Without `ids`, a is 1, b is 2, and so on.
+    pub(super) fn parse(words: &[&str]) -> Self {
+        let listed = hosts(words[0]);
+        let mut file = Self {
+            ids: listed.iter().map(|&host| (host, host.into())).collect(),
+            features: BTreeSet::new(),
+        };
+        for word in &words[1..] {
+            if let Some(digits) = word.strip_prefix("ids=") {
+                assert_eq!(digits.len(), listed.len(), "{word}: one id for each host");
+                let ids = digits.chars().map(|id| id.to_digit(10).expect("a digit"));
+                file.ids = listed.iter().copied().zip(ids).collect();
+            } else {
+                let known = FEATURES.iter().find(|(name, _)| name == word);
+                let (_, feature) = known.unwrap_or_else(|| panic!("no such option: {word}"));
+                file.features.insert(*feature);
+            }
+        }
+        file
+    }
+
+    pub(super) fn hosts(&self) -> Hosts {
+        self.ids.keys().copied().collect()
+    }
+
+    pub(super) fn has(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
+    }
+
+    pub(super) fn has_device(&self) -> bool {
+        self.has(Feature::Ffsplit) || self.has(Feature::Lms)
+    }
+
+    /// Each listed host has one.
+    pub(super) fn node_votes(&self) -> u32 {
+        u32::try_from(self.ids.len()).expect("a few hosts")
+    }
+
+    pub(super) fn device_votes(&self) -> u32 {
+        if self.has(Feature::Lms) {
+            self.node_votes() - 1
+        } else {
+            self.has(Feature::Ffsplit).into()
+        }
+    }
+
+    /// The text for a node that has its key and its state in `directory`.
+    pub(super) fn text(&self, directory: &Path) -> String {
+        let directory = directory.display();
+        let token_ms = if self.has(Feature::LongToken) {
+            30_000
+        } else {
+            1000
+        };
+        let quorum: String = self.features.iter().map(|it| it.quorum_lines()).collect();
+        let node = |(&host, id): (&NodeNumber, &u32)| {
+            let address = Network::address(host);
+            format!(
+                "  node {{\n    nodeid: {id}\n    name: node{host}\n    ring0_addr: {address}\n  }}\n"
+            )
+        };
+        let nodes: String = self.ids.iter().map(node).collect();
+        // Dozens of daemons with real-time priority could starve the machine.
+        format!(
+            "totem {{\n  version: 2\n  cluster_name: test\n  transport: knet\n  \
+             crypto_cipher: aes256\n  crypto_hash: sha256\n  keyfile: {directory}/authkey\n  \
+             token: {token_ms}\n  token_coefficient: 0\n}}\n\
+             logging {{\n  to_stderr: yes\n  to_syslog: no\n  timestamp: hires\n}}\n\
+             quorum {{\n  provider: corosync_votequorum\n{quorum}}}\n\
+             system {{\n  sched_rr: no\n  state_dir: {directory}/state\n  \
+             allow_knet_handle_fallback: yes\n}}\n\
+             nodelist {{\n{nodes}}}\n"
+        )
+    }
+}
+
+impl fmt::Display for File {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&letters(&self.hosts()))?;
+        if self.ids.iter().any(|(&host, &id)| id != u32::from(host)) {
+            let ids: String = self.ids.values().map(u32::to_string).collect();
+            write!(f, " ids={ids}")?;
+        }
+        for (name, feature) in FEATURES {
+            if self.has(feature) {
+                write!(f, " {name}")?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Feature {
+    fn quorum_lines(self) -> String {
+        match self {
+            Self::TwoNode => "  two_node: 1\n".to_owned(),
+            Self::WaitForAll => "  wait_for_all: 1\n".to_owned(),
+            Self::LastManStanding => {
+                "  last_man_standing: 1\n  last_man_standing_window: 3000\n".to_owned()
+            }
+            Self::AutoTieBreaker => "  auto_tie_breaker: 1\n".to_owned(),
+            Self::Ffsplit => qdevice::settings(&DeviceSpec::default()),
+            Self::Lms => qdevice::settings(&DeviceSpec {
+                algorithm: "lms",
+                votes: None,
+                ..DeviceSpec::default()
+            }),
+            Self::LongToken => String::new(),
+        }
+    }
+}
+
+const FEATURES: [(&str, Feature); 7] = [
+    ("two_node", Feature::TwoNode),
+    ("wait_for_all", Feature::WaitForAll),
+    ("last_man_standing", Feature::LastManStanding),
+    ("auto_tie_breaker", Feature::AutoTieBreaker),
+    ("ffsplit", Feature::Ffsplit),
+    ("lms", Feature::Lms),
+    ("long_token", Feature::LongToken),
+];

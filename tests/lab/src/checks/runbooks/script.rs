@@ -1,0 +1,161 @@
+//! The steps of a runbook, and their notation.
+
+use std::{fmt, time::Duration};
+
+use super::file::{File, Hosts, hosts};
+use crate::NodeNumber;
+
+/// Rounds of steps, such as `setup abc, start abc; power-off bc; expected a 1`.
+///
+/// After a comma, the next step follows at once, so faults overlap. After a semicolon and at the
+/// end, both clusters settle and are compared. Letters are hosts.
+///
+/// | step | what happens |
+/// |---|---|
+/// | `setup FILE` | the listed hosts get this file and a new key; state directories stay, as with pcs |
+/// | `file FILE` | the listed hosts get this file; the others keep theirs |
+/// | `start ab`, `stop ab` | the daemons start or stop in order, each with its corosync-qdevice |
+/// | `kill ab` | `kill -9` |
+/// | `power-off ab` | the hosts fall silent, and lose all processes |
+/// | `pause ab`, `resume ab` | all processes of the hosts stop, or continue |
+/// | `reinstall ab` | the state directories of stopped hosts are emptied |
+/// | `cut ab` | these hosts reach only each other and corosync-qnetd |
+/// | `unplug ab` | these hosts reach nothing; before `start`, their network comes late |
+/// | `heal` | ends each `cut` and `unplug` |
+/// | `qnetd-down`, `qnetd-up` | corosync-qnetd is killed, or starts again |
+/// | `expected a 1`, `votes a 2` | `corosync-quorumtool -e 1` or `-v 2` on that host |
+/// | `reload a` | `corosync-cfgtool -R` on that host |
+/// | `wait 500` | milliseconds between two faults |
+/// | `timed` | in this round, quorum must not come later than with corosync |
+///
+/// A `FILE` is the listed hosts, then any of `ids=132`, `two_node`, `wait_for_all`,
+/// `last_man_standing`, `auto_tie_breaker`, `ffsplit` or `lms` (corosync-qdevice), and `long_token`
+/// (30 s instead of 1 s).
+#[derive(Clone, Debug)]
+pub struct Script {
+    pub(super) rounds: Vec<Round>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Round {
+    pub(super) text: String,
+    pub(super) steps: Vec<Step>,
+}
+
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) enum Step {
+    Setup(File),
+    File(File),
+    Each(Action, Hosts),
+    Cut(Hosts),
+    Heal,
+    QnetdDown,
+    QnetdUp,
+    Run(NodeNumber, Tool),
+    Wait(Duration),
+    Timed,
+}
+
+/// What happens to one host.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Action {
+    Start,
+    Stop,
+    Kill,
+    PowerOff,
+    Pause,
+    Resume,
+    Reinstall,
+    Unplug,
+}
+
+/// A call of one of corosync's tools.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Tool {
+    Expected(u32),
+    Votes(u32),
+    Reload,
+    Status,
+}
+
+impl Script {
+    /// Parses the notation.
+    ///
+    /// # Panics
+    /// If a step is unknown.
+    #[must_use]
+    pub fn parse(text: &str) -> Self {
+        Self {
+            rounds: text.split(';').map(Round::parse).collect(),
+        }
+    }
+
+    pub(super) fn steps(&self) -> impl Iterator<Item = &Step> {
+        self.rounds.iter().flat_map(|round| &round.steps)
+    }
+
+    pub(super) fn files(&self) -> impl Iterator<Item = &File> {
+        self.steps().filter_map(|step| match step {
+            Step::Setup(file) | Step::File(file) => Some(file),
+            _ => None,
+        })
+    }
+}
+
+impl fmt::Display for Script {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let rounds: Vec<_> = self.rounds.iter().map(|it| it.text.as_str()).collect();
+        f.write_str(&rounds.join("; "))
+    }
+}
+
+impl Round {
+    fn parse(text: &str) -> Self {
+        Self {
+            text: text.split_whitespace().collect::<Vec<_>>().join(" "),
+            steps: text.split(',').map(Step::parse).collect(),
+        }
+    }
+}
+
+impl Step {
+    fn parse(text: &str) -> Self {
+        let words: Vec<_> = text.split_whitespace().collect();
+        let number = |word: &str| -> u32 { word.parse().expect("a number in a step") };
+        let host = |word| hosts(word).pop_first().expect("a word has a letter");
+        match words[..] {
+            ["setup", _, ..] => Self::Setup(File::parse(&words[1..])),
+            ["file", _, ..] => Self::File(File::parse(&words[1..])),
+            ["start", who] => Self::Each(Action::Start, hosts(who)),
+            ["stop", who] => Self::Each(Action::Stop, hosts(who)),
+            ["kill", who] => Self::Each(Action::Kill, hosts(who)),
+            ["power-off", who] => Self::Each(Action::PowerOff, hosts(who)),
+            ["pause", who] => Self::Each(Action::Pause, hosts(who)),
+            ["resume", who] => Self::Each(Action::Resume, hosts(who)),
+            ["reinstall", who] => Self::Each(Action::Reinstall, hosts(who)),
+            ["unplug", who] => Self::Each(Action::Unplug, hosts(who)),
+            ["cut", who] => Self::Cut(hosts(who)),
+            ["heal"] => Self::Heal,
+            ["qnetd-down"] => Self::QnetdDown,
+            ["qnetd-up"] => Self::QnetdUp,
+            ["expected", who, votes] => Self::Run(host(who), Tool::Expected(number(votes))),
+            ["votes", who, votes] => Self::Run(host(who), Tool::Votes(number(votes))),
+            ["reload", who] => Self::Run(host(who), Tool::Reload),
+            ["wait", ms] => Self::Wait(Duration::from_millis(number(ms).into())),
+            ["timed"] => Self::Timed,
+            _ => panic!("no such step: {text:?}"),
+        }
+    }
+}
+
+/// The command line.
+impl fmt::Display for Tool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Expected(votes) => write!(f, "corosync-quorumtool -e {votes}"),
+            Self::Votes(votes) => write!(f, "corosync-quorumtool -v {votes}"),
+            Self::Reload => f.write_str("corosync-cfgtool -R"),
+            Self::Status => f.write_str("corosync-quorumtool -p -s"),
+        }
+    }
+}

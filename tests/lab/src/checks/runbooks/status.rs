@@ -1,0 +1,86 @@
+//! The output of `corosync-quorumtool -p -s`.
+
+use std::{collections::BTreeMap, fmt};
+
+use serde::Serialize;
+
+/// What the tool shows on one node.
+#[derive(Clone, Debug, Serialize)]
+pub struct Status {
+    pub(super) text: String,
+    pub(super) is_quorate: bool,
+    pub(super) expected: u32,
+    pub(super) total: u32,
+    pub(super) quorum: u32,
+    /// The votes in each member's row, by node id.
+    pub(super) members: BTreeMap<u32, u32>,
+    /// The votes in the device's row.
+    pub(super) device: u32,
+    pub(super) waiting: Option<String>,
+}
+
+impl Status {
+    /// `None` if the output is incomplete, as it can be while a ring forms.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let field = |name: &str| {
+            text.lines()
+                .find_map(|line| Some(line.strip_prefix(name)?.trim()))
+        };
+        let number = |name: &str| field(name)?.split(' ').next()?.parse().ok();
+        let row = |line: &str| {
+            let mut words = line.split_whitespace();
+            Some((words.next()?.parse().ok()?, words.next()?.parse().ok()?))
+        };
+        let (_, table) = text.split_once("Membership information")?;
+        let mut members: BTreeMap<u32, u32> = table.lines().filter_map(row).collect();
+        Some(Self {
+            text: text.to_owned(),
+            is_quorate: field("Quorate:")? == "Yes",
+            expected: number("Expected votes:")?,
+            total: number("Total votes:")?,
+            quorum: number("Quorum:")?,
+            device: members.remove(&0).unwrap_or(0),
+            members,
+            waiting: field("Waiting:").map(str::to_owned),
+        })
+    }
+
+    /// The `N` of the `corosync-quorumtool -e N` that the tool advises.
+    pub(super) fn way_out(&self) -> Option<u32> {
+        let (_, rest) = self
+            .waiting
+            .as_ref()?
+            .split_once("corosync-quorumtool -e ")?;
+        rest.split(|it: char| !it.is_ascii_digit())
+            .next()?
+            .parse()
+            .ok()
+    }
+
+    /// Whether the rows add up to the total. pcs adds them to tell whether a node may stop.
+    pub(super) fn adds_up(&self) -> bool {
+        self.members.values().sum::<u32>() + self.device == self.total
+    }
+}
+
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let verdict = if self.is_quorate {
+            "quorate"
+        } else {
+            "blocked"
+        };
+        write!(
+            f,
+            "{verdict} with {} of {} votes {:?}",
+            self.total, self.expected, self.members
+        )?;
+        if self.device > 0 {
+            write!(f, " + {}", self.device)?;
+        }
+        if let Some(waiting) = &self.waiting {
+            write!(f, " (Waiting: {waiting})")?;
+        }
+        Ok(())
+    }
+}

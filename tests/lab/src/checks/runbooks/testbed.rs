@@ -1,0 +1,258 @@
+//! The cluster of one of the two daemons, on which steps are carried out.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::{Path, PathBuf},
+    process::Output,
+    sync::OnceLock,
+    thread,
+};
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde::Deserialize;
+
+use super::{
+    file::{File, Hosts, letter},
+    script::{Action, Script, Step, Tool},
+    site::Site,
+    status::Status,
+};
+use crate::{
+    Cluster, Flavour, HANG, NodeNumber, Spec,
+    clients::dialogue::Dialogue,
+    compile,
+    qdevice::{Qdevice, Qnetd},
+    sandbox,
+};
+
+pub(super) struct Testbed {
+    /// `tests/lab/c/view_watch.c` beside each daemon. Polling with the tools would take more CPU
+    /// time than all else.
+    watchers: BTreeMap<NodeNumber, Dialogue<Callback>>,
+    devices: BTreeMap<NodeNumber, Qdevice>,
+    qnetd: Option<Qnetd>,
+    /// Their cables are pulled, because a machine without power sends no last packets.
+    powered_off: Hosts,
+    cluster: Cluster,
+}
+
+#[derive(Debug, Deserialize)]
+struct Callback {
+    #[serde(rename = "callback")]
+    kind: String,
+    t_ns: u64,
+    ring: Option<(u32, u64)>,
+    quorate: Option<bool>,
+    members: BTreeSet<u32>,
+}
+
+impl Testbed {
+    /// Creates the hosts that the script needs. No daemon runs yet.
+    pub(super) fn new(flavour: Flavour, script: &Script) -> Self {
+        let last = script.files().flat_map(File::hosts).max();
+        let cluster = Cluster::new(Spec {
+            flavour,
+            nodes: last.expect("a script begins with `setup`"),
+            hosts: true,
+            ..Spec::default()
+        });
+        let has_device = script.files().any(File::has_device);
+        Self {
+            watchers: BTreeMap::new(),
+            devices: BTreeMap::new(),
+            qnetd: has_device.then(|| Qnetd::start(&cluster)),
+            powered_off: Hosts::new(),
+            cluster,
+        }
+    }
+
+    /// Carries out a step that `site` has applied. Panics if a daemon does not start or stop.
+    pub(super) fn play(&mut self, step: &Step, site: &Site) {
+        let all: Hosts = (1..=self.cluster.spec().nodes).collect();
+        match step {
+            Step::Setup(file) | Step::File(file) => self.write(file, site.keys),
+            Step::Each(action, hosts) => {
+                for &host in hosts {
+                    self.act(*action, host, site);
+                }
+                if *action == Action::Start {
+                    hosts
+                        .iter()
+                        .for_each(|&host| self.start_clients(host, site));
+                }
+            }
+            Step::Cut(hosts) => {
+                let [one, other] = [hosts.clone(), &all - hosts].map(Vec::from_iter);
+                self.cluster.network().cut(&one, &other);
+            }
+            Step::Heal => {
+                self.cluster.network().heal();
+                for host in &all - &self.powered_off {
+                    self.cluster.network().set_cable(host, true);
+                }
+            }
+            Step::QnetdDown => self.qnetd = None,
+            Step::QnetdUp => self.qnetd = Some(Qnetd::start(&self.cluster)),
+            Step::Wait(time) => thread::sleep(*time),
+            Step::Timed => {}
+            Step::Run(..) => unreachable!("the trial calls `run`, because it needs the output"),
+        }
+    }
+
+    /// Runs the tool that this daemon's package installs.
+    pub(super) fn run(&self, host: NodeNumber, tool: Tool) -> Output {
+        let line = tool.to_string();
+        let (name, options) = line.split_once(' ').expect("each call has an option");
+        let program = match self.cluster.spec().flavour {
+            Flavour::Ours => sandbox::program(name),
+            Flavour::Debian => Path::new("/usr/sbin").join(name),
+        };
+        let mut arguments = vec![HANG.as_secs().to_string(), program.display().to_string()];
+        arguments.extend(options.split(' ').map(str::to_owned));
+        self.cluster.run_on(host, "timeout", arguments)
+    }
+
+    /// What the tool shows on the first of the members. `None` if that is another membership.
+    pub(super) fn status(&self, members: &Hosts) -> Option<Status> {
+        let output = self.run(*members.first()?, Tool::Status);
+        let status = Status::parse(&String::from_utf8_lossy(&output.stdout))?;
+        (status.members.len() == members.len()).then_some(status)
+    }
+
+    /// Fails if a daemon has ended by itself.
+    pub(super) fn check_alive(&mut self, site: &Site) -> Result<(), String> {
+        for &host in &site.running {
+            if !self.cluster.node_mut(host).runs() {
+                return Err(format!("the daemon of {} has ended", letter(host)));
+            }
+        }
+        Ok(())
+    }
+
+    /// If each partition is one ring, whose members agree about quorum: the time of the latest
+    /// change. Otherwise, what is amiss.
+    pub(super) fn settled_at(&mut self, site: &Site) -> Result<u64, String> {
+        for host in site.active() {
+            self.supervise_device(host, site);
+            self.watchers.get_mut(&host).map(Dialogue::mark);
+        }
+        let mut latest_ns = 0;
+        for members in site.partitions() {
+            let ids: BTreeSet<_> = members.iter().map(|&host| site.id(host)).collect();
+            let mut verdicts = BTreeSet::new();
+            for host in members {
+                let history = self.watchers[&host].history();
+                let last = history.iter().rfind(|it| it.kind == "quorum");
+                let Some(view) = last.filter(|view| view.members == ids) else {
+                    return Err(format!("{} should see {ids:?}: {last:?}", letter(host)));
+                };
+                verdicts.insert((view.ring, view.quorate));
+                latest_ns = latest_ns.max(view.t_ns);
+            }
+            // corosync's members can disagree for good, for example about `wait_for_all`.
+            if verdicts.len() > 1 && self.cluster.spec().flavour == Flavour::Ours {
+                return Err(format!("nodes {ids:?} disagree: {verdicts:?}"));
+            }
+        }
+        Ok(latest_ns)
+    }
+
+    pub(super) fn logs(&self) -> String {
+        let spec = self.cluster.spec();
+        let mut logs = String::new();
+        for host in 1..=spec.nodes {
+            for name in ["daemon.log", "qdevice.log", "qnetd.log"] {
+                if let Ok(log) = fs::read_to_string(self.cluster.node(host).directory().join(name))
+                {
+                    logs += &format!("-- {}, host {}, {name}\n{log}", spec.flavour, letter(host));
+                }
+            }
+        }
+        logs
+    }
+
+    fn write(&self, file: &File, key_number: u8) {
+        let mut key = [0; 256];
+        fastrand::Rng::with_seed(key_number.into()).fill(&mut key);
+        for host in file.hosts() {
+            let node = self.cluster.node(host);
+            node.edit_config(|_| file.text(node.directory()));
+            node.set_key(&key);
+        }
+    }
+
+    fn act(&mut self, action: Action, host: NodeNumber, site: &Site) {
+        match action {
+            Action::Start => {
+                if self.powered_off.remove(&host) && !site.unplugged.contains(&host) {
+                    self.cluster.network().set_cable(host, true);
+                }
+                self.cluster.start_node(host);
+            }
+            Action::Stop => {
+                self.stop_device(host);
+                self.watchers.remove(&host);
+                self.cluster.node_mut(host).terminate();
+                self.cluster.node_mut(host).wait_end();
+            }
+            Action::Kill => self.kill(host),
+            Action::PowerOff => {
+                self.powered_off.insert(host);
+                self.cluster.network().set_cable(host, false);
+                self.kill(host);
+                self.cluster.host(host).kill_all();
+                self.cluster.host(host).clear();
+            }
+            Action::Pause => self.signal_all(host, Signal::STOP),
+            Action::Resume => self.signal_all(host, Signal::CONT),
+            Action::Reinstall => {
+                let state = self.cluster.node(host).directory().join("state");
+                fs::remove_dir_all(&state).expect("remove a state directory");
+                fs::create_dir(&state).expect("make a state directory");
+            }
+            Action::Unplug => self.cluster.network().set_cable(host, false),
+        }
+    }
+
+    fn start_clients(&mut self, host: NodeNumber, site: &Site) {
+        static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
+        let program =
+            PROGRAM.get_or_init(|| compile("view_watch", &["-lcpg", "-lquorum", "-lvotequorum"]));
+        self.cluster.node_mut(host).wait_ready();
+        let watcher = Dialogue::start(&mut self.cluster.command(host, program));
+        self.watchers.insert(host, watcher);
+        self.supervise_device(host, site);
+    }
+
+    /// corosync-qdevice runs while the file has a device. Its unit restarts it after a failure.
+    fn supervise_device(&mut self, host: NodeNumber, site: &Site) {
+        if !site.file(host).has_device() {
+            self.stop_device(host);
+        } else if !self.devices.get_mut(&host).is_some_and(Qdevice::is_running) {
+            self.devices
+                .insert(host, Qdevice::start(&self.cluster, host));
+        }
+    }
+
+    fn stop_device(&mut self, host: NodeNumber) {
+        if let Some(mut device) = self.devices.remove(&host)
+            && device.is_running()
+        {
+            device.stop();
+        }
+    }
+
+    fn kill(&mut self, host: NodeNumber) {
+        self.cluster.node_mut(host).kill();
+        self.devices.remove(&host);
+        self.watchers.remove(&host);
+    }
+
+    fn signal_all(&self, host: NodeNumber, signal: Signal) {
+        for pid in self.cluster.host(host).processes() {
+            let pid = Pid::from_raw(pid.cast_signed()).expect("no process has the id 0");
+            let _may_have_ended = kill_process(pid, signal);
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Faults and administration with corosync's tools end at least as well as on Debian's corosync.
+//!
+//! `tests/run differential` plays the runbooks of `runbooks/table.txt`, and random ones.
+//! `RUNBOOKS` selects them:
+//!
+//! | value | plays |
+//! |---|---|
+//! | empty | the table, and the seeds from `FROM` (0) on, `SEEDS` (200) in all |
+//! | `role-`, `seed-017` | those whose names contain the text |
+//! | `setup abc, start abc; stop c` | this script |
+//!
+//! Several values are separated by `|`.
+
+use std::{env, fs, process::Command};
+
+use lab::{
+    runbooks::{self, Outcome, Runbook, Script, random_script},
+    sandbox, system_tests,
+};
+
+use super::differential::parallel_cases;
+
+pub(crate) fn tests() -> Vec<sandbox::Test> {
+    use sandbox::Need::{DebianCorosync, Libcpg, Libquorum, Packages, Qdevice};
+    let mut tests = system_tests![
+        [Libcpg, Libquorum, DebianCorosync, Qdevice, Packages(PARSERS)] corosync_does_no_better_in_a_few_runbooks
+    ];
+    if env::var_os(SELECTION).is_some() {
+        tests.extend(system_tests![
+            [Libcpg, Libquorum, DebianCorosync, Qdevice, Packages(PARSERS)] corosync_does_no_better_in_any_runbook
+        ]);
+    }
+    tests
+}
+
+fn corosync_does_no_better_in_a_few_runbooks() {
+    check(table(|marks| marks.contains(&"sample")));
+}
+
+fn corosync_does_no_better_in_any_runbook() {
+    let number = |name, default| env::var(name).map_or(default, |it| it.parse().expect("a number"));
+    let unlisted = |name, script| Runbook {
+        name,
+        script,
+        forces_max: usize::MAX,
+    };
+    let mut chosen = table(|_| true);
+    let from: u64 = number("FROM", 0);
+    for seed in from..from + number("SEEDS", 200) {
+        chosen.push(unlisted(format!("seed-{seed:03}"), random_script(seed)));
+    }
+    let selection = env::var(SELECTION).expect("the test is listed only with a selection");
+    let values = || selection.split('|').map(str::trim);
+    chosen.retain(|runbook| values().any(|value| runbook.name.contains(value)));
+    for (index, text) in values().filter(|it| it.starts_with("setup ")).enumerate() {
+        chosen.push(unlisted(format!("script-{index}"), Script::parse(text)));
+    }
+    check(chosen);
+}
+
+/// The runbooks of the table, by the words after their names.
+fn table(is_chosen: impl Fn(&[&str]) -> bool) -> Vec<Runbook> {
+    let mut runbooks = Vec::new();
+    for paragraph in include_str!("runbooks/table.txt").split("\n\n") {
+        let lines: Vec<_> = paragraph
+            .lines()
+            .filter(|it| !it.starts_with('#'))
+            .collect();
+        let Some((heading, steps)) = lines.split_first() else {
+            continue;
+        };
+        let words: Vec<_> = heading.trim_end_matches(':').split(' ').collect();
+        if is_chosen(&words[1..]) {
+            runbooks.push(Runbook {
+                name: words[0].to_owned(),
+                script: Script::parse(&steps.join(" ")),
+                forces_max: words.contains(&"stricter").into(),
+            });
+        }
+    }
+    runbooks
+}
+
+fn check(chosen: Vec<Runbook>) {
+    assert!(!chosen.is_empty(), "{SELECTION} selects no runbook");
+    let outcomes = runbooks::run(chosen, parallel_cases(20));
+    let (held, others): (Vec<_>, Vec<_>) = outcomes.iter().partition(|it| it.holds());
+    let (worse, uncompared): (Vec<_>, Vec<_>) = others.into_iter().partition(|it| it.was_worse());
+    worse.iter().copied().for_each(print_failure);
+    let was_forced = |it: &Outcome| it.trials.iter().any(|trial| !trial.forced.is_empty());
+    println!(
+        "\n{} runbooks: {} hold ({} with force, {} not in every trial), {} end worse, corosync fails in {}",
+        outcomes.len(),
+        held.len(),
+        held.iter().filter(|it| was_forced(it)).count(),
+        held.iter().filter(|it| it.was_worse()).count(),
+        worse.len(),
+        uncompared.len()
+    );
+    check_parsers(&outcomes);
+    let names: Vec<_> = worse.iter().map(|it| &it.runbook.name).collect();
+    assert!(names.is_empty(), "corosync does better: {names:?}");
+    assert!(
+        10 * uncompared.len() <= outcomes.len(),
+        "too few runbooks were compared"
+    );
+}
+
+fn print_failure(outcome: &Outcome) {
+    let Runbook { name, script, .. } = &outcome.runbook;
+    for trial in &outcome.trials {
+        println!("\n==== {name}\n{}\n{trial}", trial.transcript.join("\n"));
+    }
+    // A script on the command line has no limit on force.
+    let is_listed = outcome.runbook.forces_max < usize::MAX;
+    let selection = if is_listed {
+        name.clone()
+    } else {
+        script.to_string()
+    };
+    println!("repeat: {SELECTION}='{selection}' tests/run differential");
+}
+
+/// pcs and crmsh understand all that our `corosync-quorumtool` has shown.
+fn check_parsers(outcomes: &[Outcome]) {
+    let trials = outcomes.iter().flat_map(|outcome| &outcome.trials);
+    let shown: Vec<_> = trials.flat_map(|trial| &trial.shown).collect();
+    let file = sandbox::root().join("shown.json");
+    fs::write(&file, serde_json::to_vec(&shown).expect("plain data")).expect("write a file");
+    let mut python = Command::new("/usr/bin/python3");
+    python
+        .args(["-c", include_str!("runbooks/parsers.py")])
+        .arg(file);
+    print!("{}", sandbox::run(&mut python));
+}
+
+/// The environment variable that selects runbooks.
+const SELECTION: &str = "RUNBOOKS";
+const PARSERS: &[&str] = &["pcs", "crmsh"];
