@@ -502,6 +502,7 @@ fn ring(totem: &Found, timers: &Timers, max_messages: u32, links: &LinkSettings)
     RingSettings {
         node: links.node,
         token_timeout: timers.token,
+        stall_timeout: None,
         token_retransmit: timers.token_retransmit,
         token_hold: timers.hold,
         join: timers.join,

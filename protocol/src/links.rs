@@ -65,6 +65,7 @@ mod rotation;
 mod selection;
 mod session;
 mod settings;
+mod stall;
 mod stats;
 #[cfg(test)]
 mod tests;
@@ -78,12 +79,14 @@ pub use frame::LinkFrameError;
 pub use path::RAISE_EVERY;
 pub use prober::{RECHECK, WATCHED};
 pub use quality::{Quality, Tally};
+pub(crate) use rotation::OVERDUE_MIN;
 pub use rotation::TokenVisit;
 pub use session::DownCause;
 pub use settings::{
     Addresses, FailureDetection, LinkAddress, LinkId, LinkMode, LinkSettings, LinkSettingsError,
     PeerSettings,
 };
+pub use stall::Stall;
 pub use stats::{Drops, LinkStats, LinkStatus, LinkTraffic, PeerStatus, Traffic, VersionRefusal};
 
 use crate::{
@@ -574,6 +577,12 @@ impl Links {
         if differs || is_overdue || tests_sizes {
             self.schedule();
         }
+    }
+
+    /// Informs the links about [`Ring::stall`](crate::ring::Ring::stall). Call this after each
+    /// event.
+    pub const fn set_stall(&mut self, stall: Option<Stall>) {
+        self.local.timeouts.stall = stall;
     }
 
     /// Handles a "port unreachable" message for `address`. `quoted` is the beginning of the

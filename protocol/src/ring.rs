@@ -54,7 +54,7 @@ pub use self::{
     flow::pacing::BATCH_INTERVAL,
     membership::damping::DampedNode,
     output::{Configuration, Delivery, Guarantee, Output},
-    roll_call::AwaitedPause,
+    roll_call::{AwaitedPause, RollCallPromise},
     settings::{Boot, RingSettings},
     stats::{FrameCounts, RingStats},
     timers::Timer,
@@ -63,7 +63,7 @@ pub use self::{
 pub use crate::groups::{Class, QueueFull};
 use crate::{
     identity::{Member, NodeId},
-    links::{Destination, Quality, Routing, TokenVisit},
+    links::{Destination, Quality, Routing, Stall, TokenVisit},
     mutant,
     ring_id::{RingId, RingSeq},
     time::Instant,
@@ -237,6 +237,7 @@ impl Ring {
     pub fn reconfigure(&mut self, settings: &RingSettings) {
         let RingSettings {
             token_timeout,
+            stall_timeout,
             token_retransmit,
             token_hold,
             join,
@@ -257,6 +258,7 @@ impl Ring {
         let unchanged = self.common.settings.clone();
         self.common.settings = RingSettings {
             token_timeout,
+            stall_timeout,
             token_retransmit,
             token_hold,
             join,
@@ -515,9 +517,23 @@ impl Ring {
         (self.common.installed.members.len() > 1).then_some(self.common.visits)
     }
 
-    /// The other members of the installed ring, even if it has ended, each with the time of the
-    /// last roll call that it has answered with a promise. It was in that ring then.
-    pub fn answers(&self) -> impl Iterator<Item = (NodeId, Instant)> + Clone {
+    /// The [visits](Self::visits) as they count for quorum leases.
+    ///
+    /// When one silent member returns, the token moves on to the next silent one. The members on
+    /// its way must not begin the wait for that one's lease again. So with [`Terms::SHARED_WAIT`],
+    /// a visit counts as at most a usual rotation after the one before it. That keeps the bound of
+    /// [`Visits`], because it holds for the visits of one rotation earlier, too.
+    pub fn lease_visits(&self) -> Option<Visits> {
+        self.visits().map(|_| self.common.lease_visits())
+    }
+
+    /// The wait that silent nodes share until the next ring is installed. `None`: each has its own.
+    pub fn stall(&self) -> Option<Stall> {
+        self.roll_call.stall(&self.common)
+    }
+
+    /// The other members of the installed ring, even if it has ended, each with its last promise.
+    pub fn answers(&self) -> impl Iterator<Item = (NodeId, RollCallPromise)> + Clone {
         self.roll_call.answers()
     }
 
@@ -526,8 +542,8 @@ impl Ring {
         self.roll_call.silent(now, &self.common)
     }
 
-    /// When this node last answered the roll call of each node with a promise, in any ring. That
-    /// node may count a quorum lease from then.
+    /// From when each node may count a quorum lease, by this node's answers to its roll calls in
+    /// any ring.
     pub fn promised(&self) -> &BTreeMap<NodeId, Instant> {
         self.roll_call.promised()
     }

@@ -13,7 +13,10 @@ use ipc::message::{
     cmap::{Key, Value},
     cpg::{GroupName, GroupStatus},
 };
-use protocol::{Instant, Member, NodeId, RingId, ring::Delivery};
+use protocol::{
+    Instant, Member, NodeId, RingId,
+    ring::{Delivery, RollCallPromise},
+};
 use tracing::{debug, trace, warn};
 use votes::{Change, lease::RingWatch};
 
@@ -716,7 +719,7 @@ impl Services {
         &mut self,
         now: Instant,
         ring: RingWatch,
-        answers: impl Iterator<Item = (NodeId, Instant)> + Clone,
+        answers: impl Iterator<Item = (NodeId, RollCallPromise)> + Clone,
         out: &mut Outbox,
     ) {
         if let Some(votequorum) = &mut self.votequorum

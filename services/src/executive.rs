@@ -851,17 +851,22 @@ impl Executive {
         }
         self.pause_wait
             .watch(now, &self.ring, &mut self.services, &mut self.out);
+        self.links.set_stall(self.ring.stall());
         self.links.handle_rotation(now, self.ring.rotation());
         let ring = RingWatch {
             operational: self.ring.is_operational(),
-            visits: self.ring.visits(),
+            visits: self.ring.lease_visits(),
         };
         self.services
             .watch(now, ring, self.ring.answers(), &mut self.out);
         if let Some(votes) = self.services.votes() {
             self.ring.set_generation(votes.generation());
             let limit = self.ring.token_timeout();
-            let visits = if ring.operational { ring.visits } else { None };
+            let visits = if ring.operational {
+                self.ring.visits()
+            } else {
+                None
+            };
             if let Some(rotation) = self.rotations.watch(visits, limit) {
                 let event = NodeEvent::SlowToken {
                     rotation,

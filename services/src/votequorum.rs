@@ -30,7 +30,7 @@ use ipc::message::{
     ClientId, CsError, Reply as AnyReply,
     votequorum::{DeviceName, Reply, Request},
 };
-use protocol::{Instant, Member, NodeId};
+use protocol::{Instant, Member, NodeId, ring::RollCallPromise};
 use tracing::{debug, info, warn};
 use votes::{
     Change, DiskId, Reason, Settings, VoteHistory, VoteReport,
@@ -161,7 +161,7 @@ impl Votequorum {
         &mut self,
         now: Instant,
         ring: RingWatch,
-        answers: impl Iterator<Item = (NodeId, Instant)> + Clone,
+        answers: impl Iterator<Item = (NodeId, RollCallPromise)> + Clone,
         out: &mut Outbox,
     ) -> Option<QuorumView> {
         let node = self.votes.node();

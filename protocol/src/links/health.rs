@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use super::{DownCause, FailureDetection, LinkSettings, frame::Challenge};
+use super::{DownCause, FailureDetection, LinkSettings, Stall, frame::Challenge};
 use crate::{rtt::Rtt, time::Instant};
 
 /// What shows that a connected link works.
@@ -189,9 +189,30 @@ impl Health {
         let echoed = after(self.waits.echo.map(since_pause), limits.echo);
         let echoed_base = after(self.waits.base.map(since_pause), limits.base);
         let expiry = |at, cause| Expiry { at, cause };
-        expiry(heard, DownCause::Silent)
+        let own = expiry(heard, DownCause::Silent)
             .min(expiry(echoed, DownCause::OneWay))
-            .min(expiry(echoed_base, DownCause::BaseSizeLost))
+            .min(expiry(echoed_base, DownCause::BaseSizeLost));
+        self.shared_expiry(limits)
+            .map_or(own, |shared| own.min(shared))
+    }
+
+    /// The deadline of the round of a [`Stall`] in which the peer has last answered. Only an echo
+    /// counts: other datagrams may have waited in the socket while this node was paused.
+    fn shared_expiry(&self, limits: &Timeouts) -> Option<Expiry> {
+        let (Some(stall), Some(_)) = (limits.stall, self.waits.echo) else {
+            return None;
+        };
+        let deadline = stall.counts_from(self.echoed.issued()) + stall.hold + limits.silence;
+        let after_pause = limits.resumed + limits.grace;
+        let still_sends = self.heard > after_pause.max(deadline - limits.silence / LATE_SHARE);
+        Some(Expiry {
+            at: deadline.max(after_pause),
+            cause: if still_sends {
+                DownCause::OneWay
+            } else {
+                DownCause::Silent
+            },
+        })
     }
 
     /// The smoothed round-trip time; `None` before the first measurement.
@@ -237,6 +258,8 @@ pub(super) struct Timeouts {
     /// End of the last pause of this node.
     pub(super) resumed: Instant,
     pub(super) detection: FailureDetection,
+    /// `None`: each peer has its own full timeout.
+    pub(super) stall: Option<Stall>,
 }
 
 impl Timeouts {
@@ -258,6 +281,7 @@ impl Timeouts {
             detection: settings.detection,
             grace: settings.heartbeat * GRACE_HEARTBEATS,
             resumed,
+            stall: None,
         }
     }
 

@@ -69,8 +69,8 @@ pub(super) struct Rotation {
 }
 
 /// The token is overdue if it takes a quarter longer than the last rotation, within these limits.
-/// An idle ring holds it for 180 ms.
-const OVERDUE_MIN: Duration = Duration::from_millis(250);
+/// An idle ring holds it for 180 ms. Quorum leases rely on all nodes having the same minimum.
+pub(crate) const OVERDUE_MIN: Duration = Duration::from_millis(250);
 const OVERDUE_MAX: Duration = Duration::from_millis(400);
 
 impl Rotation {

@@ -23,13 +23,13 @@ use super::{
 use crate::{
     groups::{Assembled, Assembler, Packer},
     identity::{Member, NodeId},
-    links::{Destination, Routing},
+    links::{Destination, OVERDUE_MIN, Routing},
     mutant, random,
     ring_id::{RingId, RingSeq},
     time::Instant,
     wire::{
         CommitToken, Entries, FlapTable, PART_HEAD_BYTES, Part, REGULAR_HEAD_BYTES, Regular,
-        RegularHead, Seq, Stake, Token, Way,
+        RegularHead, Seq, Stake, Terms, Token, Way,
     },
 };
 
@@ -83,6 +83,8 @@ pub(crate) struct Common {
     paths: Paths,
     /// The token's last visits in the installed ring.
     pub(crate) visits: Visits,
+    /// The visit before these two. Until there are three, the missing ones equal the first.
+    third_last_visit: Instant,
     /// Frames that did not arrive, and what helped.
     pub(crate) progress: Progress,
     /// The last time at which this node retransmitted a frame twice in a row.
@@ -137,6 +139,7 @@ impl Common {
                 previous: now,
                 last: now,
             },
+            third_last_visit: now,
             progress: Progress::default(),
             repeated_at: Instant::ZERO,
             is_waiting: false,
@@ -537,7 +540,25 @@ impl Common {
             own_aru: self.installed.queue.aru(),
             stable: self.installed.stable,
         });
+        self.third_last_visit = self.visits.previous;
         self.visits.previous = std::mem::replace(&mut self.visits.last, self.now);
+    }
+
+    /// See [`Ring::lease_visits`](super::Ring::lease_visits).
+    pub(crate) fn lease_visits(&self) -> Visits {
+        let Visits { previous, last } = self.visits;
+        if self.installed.terms.features & Terms::SHARED_WAIT == 0 {
+            return self.visits;
+        }
+        // The first visit to another member has none before it, so it counts in full. It may be as
+        // late as the second one here.
+        if self.third_last_visit == previous {
+            return self.visits;
+        }
+        Visits {
+            previous: previous.min(self.third_last_visit + OVERDUE_MIN),
+            last: last.min(previous + OVERDUE_MIN),
+        }
     }
 
     pub(crate) fn configure(&mut self, configuration: Configuration) {

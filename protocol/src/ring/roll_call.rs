@@ -12,6 +12,9 @@
 //! member runs out meanwhile. The calls continue while the next ring is formed. A member that sends
 //! but receives nothing gets no promise: the others would wait for a lease that it does not have.
 //!
+//! In a [`Stall`], promises are backdated, so that the lease of a second member that falls silent
+//! ends with the shared wait.
+//!
 //! If the pause of a member was announced, the answers also postpone the loss of the token, but
 //! only while all other members answer. No other member can replace the token: the paused one may
 //! have sequenced frames with it. If none of the others answers the awaited member after its pause,
@@ -26,7 +29,7 @@ use tracing::warn;
 use super::{common::Common, flow::drain::Drain, timers::Timer};
 use crate::{
     identity::{Member, NodeId},
-    links::{Destination, Routing},
+    links::{Destination, OVERDUE_MIN, Routing, Stall},
     time::Instant,
     wire,
 };
@@ -54,12 +57,14 @@ const AWAY_DIVISOR: u32 = 2;
 pub(super) struct RollCall {
     /// The other members of the installed ring.
     others: Vec<Other>,
-    /// When this node last gave each node a promise, in any ring.
+    /// From when this node's promises to each node count, in any ring.
     promised: BTreeMap<NodeId, Instant>,
     /// See [`Ring::set_generation`](super::Ring::set_generation).
     pub(super) generation: u64,
     /// The member whose pause was announced, and when the wait for it ends. It may be this node.
     awaited: Option<AwaitedPause>,
+    /// When the ring last waited for an announced pause or a queue. A stall counts from then.
+    excused: Instant,
     /// When the calls begin for this absence of the token, until that is logged.
     unlogged: Option<Instant>,
     /// `None` once the installed ring has ended.
@@ -75,14 +80,22 @@ pub struct AwaitedPause {
     pub until: Instant,
 }
 
+/// A member's promise to respect this node's quorum lease. The default has expired.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct RollCallPromise {
+    /// The time of the call. The member was in the ring then.
+    pub called_at: Instant,
+    /// The lease may count from this time, which is not later.
+    pub since: Instant,
+}
+
 /// One of the other members.
 #[derive(Debug)]
 struct Other {
     node: NodeId,
     /// The time of the last call that it has answered.
     answered: Instant,
-    /// The time of the last call that it has answered with a promise.
-    confirmed: Instant,
+    promise: RollCallPromise,
     /// The time of the last call to which it has answered that it waits for this node.
     waited: Option<Instant>,
 }
@@ -104,7 +117,7 @@ impl RollCall {
             .map(|member| Other {
                 node: member.node,
                 answered: Instant::ZERO,
-                confirmed: Instant::ZERO,
+                promise: RollCallPromise::default(),
                 waited: None,
             })
             .collect();
@@ -131,15 +144,54 @@ impl RollCall {
             common.timers.disarm(Timer::RollCall);
         } else if self.awaited.is_none() {
             self.unlogged = Some(first);
-            common.timers.arm(Timer::RollCall, first);
+            // After a long absence, the calls go on until the visits renew the lease again.
+            let due = match self.stall(common) {
+                Some(stall) => stall.since + OVERDUE_MIN + first_call(common),
+                None => first,
+            };
+            common
+                .timers
+                .arm(Timer::RollCall, due.clamp(common.now, first));
         }
     }
 
-    /// Each other member with the time of the last call that it has answered with a promise.
-    pub(super) fn answers(&self) -> impl Iterator<Item = (NodeId, Instant)> + Clone {
-        self.others
-            .iter()
-            .map(|other| (other.node, other.confirmed))
+    /// See [`Ring::stall`](super::Ring::stall).
+    pub(super) fn stall(&self, common: &Common) -> Option<Stall> {
+        let first_round = common.settings.stall_timeout?;
+        // A ring that needs a member with poor links is meant to wait longer.
+        if self.others.is_empty() || self.is_excused(common) || common.timeout_factor > 1 {
+            return None;
+        }
+        // The timeout is `token` plus `consensus`, less corosync's hold time of 0.19 * `token`.
+        let consensus = common
+            .token_timeout()
+            .saturating_sub(first_round * 81 / 100);
+        Some(Stall {
+            since: common.lease_visits().last.max(self.excused),
+            hold: common.settings.token_hold,
+            first_round,
+            round: consensus,
+        })
+    }
+
+    fn is_excused(&self, common: &Common) -> bool {
+        self.awaited.is_some()
+            || self
+                .drain
+                .as_ref()
+                .is_some_and(|drain| drain.is_awaited(common.now))
+    }
+
+    /// From when a promise counts that this node gives now.
+    fn promise_start(&self, common: &Common) -> Instant {
+        let now = common.now;
+        self.stall(common)
+            .map_or(now, |stall| stall.counts_from(now).min(now))
+    }
+
+    /// Each other member with its last promise.
+    pub(super) fn answers(&self) -> impl Iterator<Item = (NodeId, RollCallPromise)> + Clone {
+        self.others.iter().map(|other| (other.node, other.promise))
     }
 
     /// The members that do not answer the calls. `None` unless the token is so overdue that they
@@ -181,12 +233,17 @@ impl RollCall {
 
     /// No member is awaited any more.
     pub(super) fn end_wait(&mut self, common: &mut Common) {
-        self.awaited = None;
+        if self.awaited.take().is_some() {
+            self.excused = common.now;
+        }
         common.is_waiting = false;
     }
 
     /// Calls the others that have not answered recently.
     pub(super) fn call(&mut self, common: &mut Common) {
+        if self.is_excused(common) {
+            self.excused = common.now;
+        }
         match self.awaited {
             Some(pause) if pause.until <= common.now => self.end_wait(common),
             Some(pause) => self.postpone_loss(common, pause.node),
@@ -199,11 +256,18 @@ impl RollCall {
             is_answer: false,
             awaits_caller: false,
             is_promise: false,
+            backdated_ms: 0,
             reports_queue: self.reports_queue(common),
         };
         let frame = common.build(|out| call.encode(out));
-        let lately = common.now - common.token_timeout() / CALLS;
-        for other in self.others.iter().filter(|other| other.confirmed <= lately) {
+        let interval = common.token_timeout() / CALLS;
+        let lately = common.now - interval;
+        // When a round of a stall begins, a much longer promise is available at once.
+        let available = self.promise_start(common);
+        let is_due = |promise: RollCallPromise| {
+            promise.called_at <= lately || promise.since + interval <= available
+        };
+        for other in self.others.iter().filter(|other| is_due(other.promise)) {
             common.send_over(
                 Routing::Redundant,
                 Destination::Node(other.node),
@@ -270,8 +334,12 @@ impl RollCall {
                 .others
                 .iter()
                 .any(|other| other.node == from.node && receives(other));
+        let start = self.promise_start(common);
+        // Rounded up, so that the caller never counts from a later time than this node.
+        let backdated_ms = common.now.since(start).as_nanos().div_ceil(1_000_000);
         if is_promise {
-            self.promised.insert(from.node, common.now);
+            let promised = self.promised.entry(from.node).or_default();
+            *promised = start.max(*promised);
         }
         let awaits_caller = self.awaits(from.node);
         let reports_queue = self.reports_queue(common);
@@ -279,6 +347,7 @@ impl RollCall {
             is_answer: true,
             awaits_caller,
             is_promise,
+            backdated_ms: u32::try_from(backdated_ms).unwrap_or(u32::MAX),
             reports_queue,
             ..call
         };
@@ -302,7 +371,9 @@ impl RollCall {
         }
         other.answered = called_at.max(other.answered);
         if answer.is_promise {
-            other.confirmed = called_at.max(other.confirmed);
+            let since = called_at - Duration::from_millis(answer.backdated_ms.into());
+            other.promise.called_at = called_at.max(other.promise.called_at);
+            other.promise.since = since.max(other.promise.since);
         }
         if answer.awaits_caller {
             other.waited = other.waited.max(Some(called_at));

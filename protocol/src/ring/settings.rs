@@ -30,6 +30,10 @@ pub struct RingSettings {
     /// How long a node waits for the token before it declares the ring lost. In an idle ring,
     /// `token_hold` is added.
     pub token_timeout: Duration,
+    /// Members that fall silent within this time after a visit of the token share one wait: see
+    /// [`Stall`](crate::links::Stall). `None`: each has its own.
+    /// [`for_detection`](Self::for_detection) sets it.
+    pub stall_timeout: Option<Duration>,
     /// How long a node waits for a sign that the next member has the token, before it retransmits
     /// the token.
     pub token_retransmit: Duration,
@@ -70,6 +74,9 @@ pub struct RingSettings {
 /// Up to this number of nodes, joins and merge-detects are sent at their configured intervals.
 const CROWD: usize = 16;
 
+/// A member has at least this many heartbeats to answer in each round of a stall.
+const ROUND_HEARTBEATS: u32 = 10;
+
 impl RingSettings {
     /// The settings that the ring runs with. corosync gives up its ring after `token`, and waits
     /// for `consensus` while it forms the next one. This ring is kept for the whole time instead,
@@ -79,6 +86,13 @@ impl RingSettings {
         if links.detection == FailureDetection::Compatible {
             ring.token_timeout = ring.token_timeout.max(links.peer_timeout);
             ring.consensus = ring.consensus.max(links.peer_timeout);
+            // However short `consensus` is, the other members need time to renew their leases.
+            let to_answer = (ring.token_timeout / 3).max(links.heartbeat * ROUND_HEARTBEATS);
+            if links.peer_timeout >= self.token_timeout
+                && let Some(longest) = links.peer_timeout.checked_sub(to_answer)
+            {
+                ring.stall_timeout = Some(longest.min(self.token_timeout));
+            }
         }
         ring
     }
@@ -100,8 +114,9 @@ impl RingSettings {
         } else {
             0
         };
+        let shared_wait = self.stall_timeout.map_or(0, |_| Terms::SHARED_WAIT);
         Terms {
-            features: accelerated,
+            features: accelerated | shared_wait,
             window: self.window_size,
         }
     }

@@ -491,12 +491,13 @@ fn notices_and_parts() {
             ring,
             called_at: 5,
             generation: 7,
+            backdated_ms: 258,
             is_answer,
             awaits_caller,
             is_promise,
             reports_queue,
         };
-        let by_hand = bytes(&[&by_hand(9), &[flags, 0, 0, 0, 0, 0, 0, 0, 7]]);
+        let by_hand = bytes(&[&by_hand(9), &[flags, 0, 0, 0, 0, 0, 0, 0, 7], &[0, 0, 1, 2]]);
         check(
             &Frame::RollCall(call),
             &encode(|out| call.encode(out)),

@@ -180,11 +180,15 @@ impl Reporter {
                     cause,
                     PeerLoss::Crashed | PeerLoss::Restarted | PeerLoss::Reconfigured
                 );
+                let heard = to(node).filter_map(|link| link.heard).max();
                 Some(NodeEvent::PeerDown {
                     peer: node.get(),
                     cause,
                     waited: if is_sudden {
                         Duration::ZERO
+                    } else if let (PeerLoss::Silent, Some(heard)) = (cause, heard) {
+                        // It may have shared the wait for a node that fell silent before it.
+                        links.peer_timeout().min(now.since(heard))
                     } else {
                         links.peer_timeout()
                     },

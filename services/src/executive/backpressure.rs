@@ -268,6 +268,7 @@ mod tests {
         Backpressure::new(&RingSettings {
             node: NodeId::new(1).expect("not zero"),
             token_timeout: wait,
+            stall_timeout: None,
             token_retransmit: wait,
             token_hold: wait,
             join: wait,

@@ -15,7 +15,7 @@ pub(crate) mod inquiry;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use protocol::{Instant, Member, NodeId, RingId, mutant};
+use protocol::{Instant, Member, NodeId, RingId, mutant, ring::RollCallPromise};
 use tracing::info;
 use votes::{
     NodeVotes, Reason, Settings, VoteState,
@@ -446,7 +446,7 @@ impl ViewGate {
         &mut self,
         now: Instant,
         ring: RingWatch,
-        answers: impl Iterator<Item = (NodeId, Instant)> + Clone,
+        answers: impl Iterator<Item = (NodeId, RollCallPromise)> + Clone,
         node: &NodeVotes,
         device: &mut QuorumDevice,
         out: &mut Outbox,
@@ -474,6 +474,7 @@ impl ViewGate {
             .is_some_and(|visits| now.since(visits.previous) > self.absence_max / 3);
         let roll_call = match node.vote_state() {
             Some(votes) if is_overdue => {
+                let answers = answers.map(|(node, promise)| (node, promise.since));
                 decisive_roll_call(votes, answers.chain([(self.this, now)]))
             }
             _ => None,

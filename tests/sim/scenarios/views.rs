@@ -7,6 +7,7 @@ mod large;
 mod leave;
 mod membership;
 mod merge;
+mod overlap;
 mod partition;
 mod patience;
 mod pause;

@@ -237,6 +237,7 @@ fn frames_of_earlier_releases_are_read() {
             ring,
             called_at: flags,
             generation: 2,
+            backdated_ms: 3,
             is_answer,
             awaits_caller,
             is_promise,

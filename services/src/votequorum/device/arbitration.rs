@@ -13,7 +13,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use protocol::{Instant, Member, NodeId, arbiter::Side};
+use protocol::{Instant, Member, NodeId, arbiter::Side, ring::RollCallPromise};
 use votes::{
     NodeVotes, Tally, VoteState,
     lease::{QuorumLease, RingWatch},
@@ -44,6 +44,16 @@ struct Promise {
     since: Instant,
     /// The length of the lease that the member knew then.
     length: Duration,
+    /// When it was given. In a stall, that is later than `since`.
+    given: Instant,
+}
+
+impl Promise {
+    /// When the member counts as silent. A backdated promise is old from the start, so the member
+    /// must also have missed calls.
+    fn silent_after(self, silence_max: Duration) -> Instant {
+        (self.since + silence_max).max(self.given + silence_max / 2)
+    }
 }
 
 /// What [`Arbitration::watch`] needs to know of the ring.
@@ -132,7 +142,7 @@ impl Arbitration {
         &mut self,
         now: Instant,
         situation: &Situation<'_>,
-        answers: impl Iterator<Item = (NodeId, Instant)>,
+        answers: impl Iterator<Item = (NodeId, RollCallPromise)>,
         out: &mut Outbox,
     ) -> Instant {
         let Situation { lease, ring, .. } = situation;
@@ -144,9 +154,15 @@ impl Arbitration {
                 _ => Instant::ZERO,
             };
             for (node, answered) in answers {
-                let since = answered.max(rotation);
+                let since = answered.since.max(rotation);
+                let given = answered.called_at.max(rotation);
                 let known = self.promises.entry(node).or_default();
-                *known = Promise { since, length }.max(*known);
+                *known = Promise {
+                    since,
+                    length,
+                    given,
+                }
+                .max(*known);
             }
         }
         let has_new_votes = self.present.is_none();
@@ -178,8 +194,9 @@ impl Arbitration {
     /// them up.
     fn choose_side(&mut self, now: Instant, situation: &Situation<'_>, votes: &VoteState) {
         let silence_max = situation.silence_max();
-        let is_silent =
-            |node| situation.lease.is_backed() && now.since(self.promise(node).since) > silence_max;
+        let is_silent = |node| {
+            situation.lease.is_backed() && now > self.promise(node).silent_after(silence_max)
+        };
         let members = votes
             .members()
             .iter()
@@ -232,11 +249,10 @@ impl Arbitration {
             .iter()
             .flatten()
             .filter(|node| **node != self.this);
-        let oldest = others.map(|node| self.promise(*node).since).min()?;
-        situation
-            .lease
-            .is_backed()
-            .then(|| oldest + situation.silence_max())
+        let first = others
+            .map(|node| self.promise(*node).silent_after(situation.silence_max()))
+            .min()?;
+        situation.lease.is_backed().then_some(first)
     }
 
     fn promise(&self, node: NodeId) -> Promise {

@@ -42,7 +42,7 @@ fn presence(net: &Net, node: u32, other: u32) -> Visits {
         .ring(node)
         .answers()
         .find(|(peer, _)| peer.get() == other)
-        .map(|(_, at)| at);
+        .map(|(_, promise)| promise.since);
     let promise = net
         .ring(other)
         .promised()
