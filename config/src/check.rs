@@ -66,7 +66,9 @@ pub(crate) fn check(
     let totem = document.once("totem");
     let timers = Timers::check(document, report);
     let max_messages = max_messages(&totem, report);
-    let interfaces = Interfaces::read(document, report);
+    let nodes = document.repeated("nodelist.node").len();
+    let token_there = effective_token(&totem, FailureDetection::Compatible, nodes);
+    let interfaces = Interfaces::read(document, token_there.duration(), report);
     let cluster = nodelist::check(document, &interfaces, host, report);
     let is_local = cluster.as_ref().is_some_and(is_local);
     let protection = protection(&totem, is_local, directory, host, report);
@@ -491,6 +493,7 @@ fn links(
         netmtu: totem.integer("netmtu").narrow(),
         heartbeat: timers.heartbeat,
         peer_timeout: timers.peer_timeout,
+        pings: interfaces.pings,
         detection: timers.detection,
         mode: link_mode(&totem.text("link_mode").value),
         priorities: interfaces.priorities,

@@ -95,11 +95,20 @@ fn address_taken<'a>(timeline: &Timeline<'a>, span: &Span<'a>) -> Option<Symptom
 fn link_down<'a>(timeline: &Timeline<'a>, span: &Span<'a>) -> Option<Symptom<'a>> {
     // When a peer fails, its links go down one after the other. That is no fault of the first one.
     let mut losses = timeline.rows_of(span.row.node, Kind::PeerDown);
-    let may_be_the_peer = span.end.is_open() || losses.any(|row| End::At(row.at) == span.end);
-    if may_be_the_peer && timeline.lasted(span.row.at, span.end) <= timeline.timeout {
+    let peer = timeline.peer(span.row.node, span.about);
+    let may_be_the_peer = match span.end {
+        End::Open => !peer.is_some_and(|peer| peer.links.iter().any(works)),
+        End::At(end) => losses.any(|row| row.at == end),
+    };
+    if may_be_the_peer && timeline.lasted(span.row.at, span.end) <= timeline.link_timeout() {
         return None;
     }
-    Some(Symptom::during(Cause::LinkDown, span).since(span.row.at - timeline.timeout))
+    Some(Symptom::during(Cause::LinkDown, span).since(span.row.at - timeline.link_timeout()))
+}
+
+/// Whether the peer answers over this link. A few missed heartbeats make a link doubtful.
+fn works(link: &Link) -> bool {
+    link.is_up && link.quality == Quality::Good
 }
 
 fn lower_mtu<'a>(timeline: &Timeline<'a>, span: &Span<'a>) -> Option<Symptom<'a>> {
@@ -203,7 +212,7 @@ pub(crate) fn present<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
         *mtu = link.mtu_bytes.max(*mtu);
     }
     // Links come up one after the other, and the search for their MTU takes time.
-    let is_old = |ago_ms| Delta::millis(ago_ms) > RECONNECT.max(timeline.timeout + SLACK);
+    let is_old = |ago_ms| Delta::millis(ago_ms) > RECONNECT.max(timeline.link_timeout() + SLACK);
     let mut symptoms = Vec::new();
     for state in timeline.states() {
         let new = |cause| Symptom::new(cause, state.node, timeline.now, End::Open);
@@ -223,7 +232,11 @@ pub(crate) fn present<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
                 };
                 let is_stable =
                     peer.changed_ms_ago.is_none_or(is_old) && is_old(link.changed_ms_ago);
-                if !link.is_up && is_stable {
+                let has_failed_alone = peer.links.iter().any(works)
+                    && peer
+                        .changed_ms_ago
+                        .is_none_or(|ago| ago > link.changed_ms_ago);
+                if !link.is_up && (is_stable || has_failed_alone) {
                     symptoms.push(on_link(Cause::LinkDown));
                 }
                 if link.is_up && (link.is_lossy || link.quality == Quality::Poor) {

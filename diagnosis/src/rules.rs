@@ -16,7 +16,7 @@ pub(crate) fn end_at_pauses(timeline: &Timeline<'_>, symptoms: &mut [Symptom<'_>
     for symptom in symptoms.iter_mut().filter(|symptom| !symptom.is_outage()) {
         let End::At(end) = symptom.end else { continue };
         let seen = match symptom.cause {
-            Cause::LinkDown => symptom.start + timeline.timeout,
+            Cause::LinkDown => symptom.start + timeline.link_timeout(),
             _ => symptom.start,
         };
         // A host sees the repair of its own interface whether or not the peer runs.

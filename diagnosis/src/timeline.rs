@@ -114,6 +114,15 @@ impl<'a> Timeline<'a> {
         }
     }
 
+    /// About how long one of several links has been dead when it is reported as down.
+    pub(crate) fn link_timeout(&self) -> Delta {
+        if self.local.ring.is_compatible {
+            self.timeout / 8
+        } else {
+            self.timeout
+        }
+    }
+
     /// The present states, this node's first. None if its daemon has not answered.
     pub(crate) fn states(&self) -> impl Iterator<Item = &'a NodeState> + use<'a> {
         let has_answered = self.facts.no_daemon.is_none();

@@ -83,8 +83,8 @@ pub(crate) use rotation::OVERDUE_MIN;
 pub use rotation::TokenVisit;
 pub use session::DownCause;
 pub use settings::{
-    Addresses, FailureDetection, LinkAddress, LinkId, LinkMode, LinkSettings, LinkSettingsError,
-    PeerSettings,
+    Addresses, FailureDetection, LinkAddress, LinkId, LinkMode, LinkPing, LinkSettings,
+    LinkSettingsError, PeerSettings,
 };
 pub use stall::Stall;
 pub use stats::{Drops, LinkStats, LinkStatus, LinkTraffic, PeerStatus, Traffic, VersionRefusal};

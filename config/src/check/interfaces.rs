@@ -1,33 +1,39 @@
 //! Settings of each link that are the same for all nodes: the sections `[[totem.interface]]`.
 
-use std::{array, collections::BTreeMap};
+use std::{array, collections::BTreeMap, time::Duration};
 
-use protocol::links::{LinkId, LinkMode, LinkSettings};
+use protocol::links::{FailureDetection, LinkId, LinkMode, LinkPing, LinkSettings};
 
 use crate::{
     diagnostic::{Location, Report},
     parser::document::Document,
 };
 
-/// Ports and priorities of all links, whether they exist or not.
+/// Ports, priorities and timeouts of all links, whether they exist or not.
 #[derive(Debug)]
 pub(crate) struct Interfaces {
     /// The UDP port of each link, by number.
     pub(crate) ports: [u16; LinkId::COUNT],
     /// The priority of each link, by number.
     pub(crate) priorities: [u8; LinkId::COUNT],
+    /// When each link is down, by number.
+    pub(crate) pings: [Option<LinkPing>; LinkId::COUNT],
     /// The position of each link's section in the file.
     pub(crate) locations: BTreeMap<LinkId, Location>,
 }
 
 impl Interfaces {
     /// Reads the sections. Invalid values have already been reported; in that case the result is
-    /// not used.
-    pub(crate) fn read(document: &Document, report: &mut Report) -> Self {
+    /// not used. `token`: the token timeout that corosync would have with this file.
+    pub(crate) fn read(document: &Document, token: Duration, report: &mut Report) -> Self {
         let first = document.once("totem").integer("mcastport").value;
+        let usual = LinkPing::for_token(token);
+        // With fast detection, the peer timeout is short enough, and costs no further pings.
+        let is_compatible = document.detection() == FailureDetection::Compatible;
         let mut interfaces = Self {
             ports: array::from_fn(|link| u16::try_from(first + link as u64).unwrap_or(u16::MAX)),
             priorities: [LinkSettings::PRIORITY_DEFAULT; LinkId::COUNT],
+            pings: [is_compatible.then_some(usual); LinkId::COUNT],
             locations: BTreeMap::new(),
         };
         for section in document.repeated("totem.interface") {
@@ -50,6 +56,21 @@ impl Interfaces {
             }
             if section.has("knet_link_priority") {
                 interfaces.priorities[index] = section.integer("knet_link_priority").narrow();
+            }
+            // As in corosync, 0 stands for the default.
+            let given = |key| {
+                section
+                    .integer(key)
+                    .given()
+                    .filter(|ms| *ms > 0)
+                    .map(Duration::from_millis)
+            };
+            let [interval, timeout] = ["knet_ping_interval", "knet_ping_timeout"].map(given);
+            if interval.is_some() || timeout.is_some() {
+                interfaces.pings[index] = Some(LinkPing {
+                    interval: interval.unwrap_or(usual.interval),
+                    timeout: timeout.unwrap_or(usual.timeout),
+                });
             }
         }
         interfaces

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::SettingValue;
-use protocol::links::LinkSettings;
+use protocol::links::{LinkId, LinkSettings};
 
 use super::{
     build::{
@@ -358,8 +358,23 @@ static INTERFACE: Section = Section {
             .map(MapType::U8)
             .reloads()
             .in_use_each(link_priorities),
-        no_effect("knet_ping_interval", HEARTBEAT).map(MapType::U32),
-        no_effect("knet_ping_timeout", HEARTBEAT).map(MapType::U32),
+        /// If there are several links, this one is pinged at least this often, but not more often
+        /// than totem.heartbeat. 0 stands for the default.
+        milliseconds("knet_ping_interval", 0, 600_000)
+            .derived("a quarter of corosync's token timeout", "912")
+            .reloads()
+            .any_number()
+            .in_use_each(|it| link_pings(it, "knet_ping_interval")),
+        /// If a node answers only on other links, this one is reported as down within this time
+        /// less knet_ping_interval, but after at least five heartbeats. Traffic moves to another
+        /// link sooner, and the last link to a node lasts for totem.peer_timeout. 0 stands for the
+        /// default. With failure_detection "fast" and neither of the two keys, idle links are
+        /// pinged less often, and each lasts for totem.peer_timeout.
+        milliseconds("knet_ping_timeout", 0, 600_000)
+            .derived("half of corosync's token timeout", "1825")
+            .reloads()
+            .any_number()
+            .in_use_each(|it| link_pings(it, "knet_ping_timeout")),
         no_effect("knet_ping_precision", HEARTBEAT).map(MapType::U32),
         no_effect("knet_pong_count", HEARTBEAT).map(MapType::U32),
         no_effect("knet_transport", "the only transport is unicast UDP"),
@@ -388,6 +403,18 @@ const NODEID: &str = "nodeids are defined in nodelist";
 fn cluster_key(config: &Config) -> Option<SettingValue> {
     let fingerprint = config.executive.links.cluster_key();
     Some(SettingValue::KeyFingerprint(fingerprint.0))
+}
+
+/// Only the values in the file: the defaults follow `token`, whose change is reported itself.
+fn link_pings(config: &Config, key: &str) -> BTreeMap<u32, SettingValue> {
+    let describe = |link| {
+        let value = match config.entries.get(&format!("totem.interface.{link}.{key}")) {
+            Some(crate::settings::TypedValue::U32(ms)) => format!("{ms} ms"),
+            _ => "the default".to_owned(),
+        };
+        (link, SettingValue::Text(format!("{value} on link {link}")))
+    };
+    (0..).take(LinkId::COUNT).map(describe).collect()
 }
 
 fn link_priorities(config: &Config) -> BTreeMap<u32, SettingValue> {

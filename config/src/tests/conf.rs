@@ -638,3 +638,16 @@ fn a_daemon_that_will_read_the_other_file_after_its_next_start_changes_nothing_b
         "the next start reads the same file"
     );
 }
+
+#[test]
+fn the_pings_of_a_link_follow_its_keys_or_else_the_token_timeout() {
+    let link = "interface {\nlinknumber: 0\nknet_ping_interval: 0\nknet_ping_timeout: 7000\n}";
+    let config =
+        as_conf(&format!("{CONF_NODES}totem {{\ntoken: 10000\n{link}\n}}\n")).expect("good");
+    let pings = config
+        .executive
+        .links
+        .pings
+        .map(|ping| ping.map(|it| [it.interval.as_millis(), it.timeout.as_millis()]));
+    assert_eq!(pings[..2], [Some([2_500, 7_000]), Some([2_500, 5_000])]);
+}

@@ -4,10 +4,13 @@
 //! A silent link is disconnected only after a ping without an answer. The time counts from the last
 //! proof of liveness before that ping. So a dead member is detected as early with suppressed
 //! heartbeats as with frequent ones.
+//!
+//! The peer timeout decides whether a node is gone. Whether one of several links is down is a
+//! question with a shorter timeout, [`LinkPing`], which runs only while another link answers.
 
 use std::time::Duration;
 
-use super::{DownCause, FailureDetection, LinkSettings, Stall, frame::Challenge};
+use super::{DownCause, FailureDetection, LinkId, LinkPing, LinkSettings, Stall, frame::Challenge};
 use crate::{rtt::Rtt, time::Instant};
 
 /// What shows that a connected link works.
@@ -26,6 +29,8 @@ pub(super) struct Health {
     asked_base: Challenge,
     /// Outstanding answers, and since when. No answer is expected on a link that was not pinged.
     waits: Waits,
+    /// The first ping since the last new echo.
+    missed: Option<MissedPing>,
     /// The peer's latest challenge, to be echoed.
     challenge: Challenge,
     /// Round-trip time; `None` before the first measurement.
@@ -42,6 +47,16 @@ struct Waits {
     echo: Option<Instant>,
     /// An echo in datagrams of the base size.
     base: Option<Instant>,
+}
+
+/// A ping without an answer.
+#[derive(Clone, Copy, Debug)]
+struct MissedPing {
+    challenge: Challenge,
+    /// For how long another link to the peer has worked since.
+    outlived: Duration,
+    /// It has worked at the last heartbeat, as far as is known.
+    is_counting: bool,
 }
 
 /// When a link is disconnected unless an answer arrives, and why.
@@ -61,6 +76,7 @@ impl Health {
             asked: proof,
             asked_base: proof,
             waits: Waits::default(),
+            missed: None,
             challenge,
             rtt: None,
         }
@@ -74,6 +90,11 @@ impl Health {
         let asked = challenge.issued();
         let earliest = vouched.min(asked).max(asked - limits.silence / ASKED_SHARE);
         self.asked = challenge;
+        self.missed.get_or_insert(MissedPing {
+            challenge,
+            outlived: Duration::ZERO,
+            is_counting: true,
+        });
         self.waits.sign.get_or_insert(self.heard.max(earliest));
         self.waits
             .echo
@@ -99,6 +120,7 @@ impl Health {
         let Some(echo) = echo else { return };
         if echo > self.echoed {
             self.echoed = echo;
+            self.missed = None;
             self.waits.echo = still_waits(self.waits.echo, echo, self.asked);
         }
         if base && echo.is_base() && echo > self.echoed_base {
@@ -124,6 +146,35 @@ impl Health {
         if is_in_ring || now.since(self.heard) < limits.silence {
             self.waits.echo = self.waits.echo.map(|since| since.max(now));
             self.waits.base = self.waits.base.map(|since| since.max(now));
+        }
+    }
+
+    /// Whether a ping has had no answer, and no other new echo has come since.
+    pub(super) const fn misses_ping(&self) -> bool {
+        self.missed.is_some()
+    }
+
+    /// Whether no ping has been waiting for longer than an answer takes.
+    pub(super) fn is_responsive(&self, now: Instant) -> bool {
+        self.missed
+            .is_none_or(|ping| now.since(ping.challenge.issued()) <= self.answer_timeout())
+    }
+
+    /// A heartbeat follows the last one after `time`. `witness`: the last echo over another link
+    /// that works. Returns for how long only other links have worked, or zero while the peer
+    /// itself may be silent.
+    pub(super) fn on_outlived(&mut self, time: Duration, witness: Option<Challenge>) -> Duration {
+        let Some(ping) = &mut self.missed else {
+            return Duration::ZERO;
+        };
+        // The first heartbeat after a silence of the peer would stand for a part of that silence.
+        if std::mem::replace(&mut ping.is_counting, witness.is_some()) && witness.is_some() {
+            ping.outlived += time;
+        }
+        if witness > Some(ping.challenge) {
+            ping.outlived
+        } else {
+            Duration::ZERO
         }
     }
 
@@ -248,13 +299,14 @@ pub(super) struct Timeouts {
     pub(super) heartbeat: Duration,
     /// Maximum time without any datagram from the peer.
     pub(super) silence: Duration,
+    pings: [Option<LinkPing>; LinkId::COUNT],
     /// Maximum time without an echo. It is longer, because an echo needs both directions of the
     /// path.
     echo: Duration,
     /// Maximum time without an echo in a datagram of the base size.
     base: Duration,
     /// After a pause of this node, no contact ends before this time has passed.
-    grace: Duration,
+    pub(super) grace: Duration,
     /// End of the last pause of this node.
     pub(super) resumed: Instant,
     pub(super) detection: FailureDetection,
@@ -274,6 +326,7 @@ impl Timeouts {
         Self {
             heartbeat,
             silence,
+            pings: settings.pings,
             echo,
             base: BASE_TIMEOUT_MIN
                 .max(heartbeat * BASE_TIMEOUT_HEARTBEATS)
@@ -283,6 +336,10 @@ impl Timeouts {
             resumed,
             stall: None,
         }
+    }
+
+    pub(super) fn ping(&self, link: LinkId) -> Option<LinkPing> {
+        self.pings[usize::from(link.get())]
     }
 
     /// How long the links to a peer must have been poor before that counts against the peer.
@@ -308,7 +365,7 @@ const ASKED_SHARE: u32 = 3;
 /// Factor by which the timeouts of a poor link are extended, if any datagram arrived since the link
 /// became poor. The ring uses a poor link only if the cluster needs it for quorum; then its session
 /// must last.
-const TIMEOUT_FACTOR_POOR: u32 = 4;
+pub(super) const TIMEOUT_FACTOR_POOR: u32 = 4;
 
 /// Answers are expected within this fraction of the peer timeout (1/4). A slower peer would make
 /// one rotation of the token take a large part of the token timeout.

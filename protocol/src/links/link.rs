@@ -9,7 +9,7 @@ use super::{
     bucket::Attempts,
     endpoint::{Endpoint, Fault, Hellos},
     frame::{Challenge, Echo, Kind, LinkFrame},
-    health::{Expiry, Health},
+    health::{Expiry, Health, TIMEOUT_FACTOR_POOR},
     path::{self, PathMtu},
     prober::{Confidence, Pace, Prober},
     quality::QualityEstimator,
@@ -188,6 +188,24 @@ impl Link {
                 cause: DownCause::Silent,
             },
         }
+    }
+
+    /// See [`Health::on_outlived`]. Returns whether this link is down.
+    pub(super) fn on_outlived(&mut self, local: &Endpoint, witness: Option<Challenge>) -> bool {
+        let (Some(ping), Some(health)) = (local.timeouts.ping(self.to.link), &mut self.health)
+        else {
+            return false;
+        };
+        let mut limit = ping.unanswered_max().max(local.timeouts.grace);
+        if self.estimator.loses_many() {
+            // Several pings in a row are lost by chance there.
+            limit *= TIMEOUT_FACTOR_POOR;
+        }
+        let delay = health.answer_timeout() + local.rotation.queue_delay();
+        // The heartbeat that is nearest to the limit decides.
+        let interval = self.prober.interval();
+        let outlived = health.on_outlived(interval, witness);
+        outlived + interval.min(outlived) / 2 >= limit.max(delay)
     }
 
     /// When the next hello or heartbeat is due.

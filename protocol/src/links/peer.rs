@@ -139,6 +139,14 @@ impl Peer {
             if link.probe_due(remote) > local.now {
                 continue;
             }
+            if self.has_failed_alone(local, at) {
+                self.disconnect(local, at, DownCause::Silent);
+            }
+            let pace = match local.timeouts.ping(self.links[at].id()) {
+                Some(ping) if self.links.len() > 1 => pace.at_least_every(ping.idle_max()),
+                _ => pace,
+            };
+            let link = &mut self.links[at];
             if link.is_connected() {
                 link.beat(local, remote, pace);
                 link.probe_path(local, remote);
@@ -151,6 +159,34 @@ impl Peer {
         }
         self.report_frame_bytes(local);
         self.request_keys(local);
+    }
+
+    /// A heartbeat is due on link `at`. Returns whether its pings have been unanswered for too long
+    /// while another link has worked. Any other time does not count, because the links of a peer
+    /// that was silent come back one after the other.
+    fn has_failed_alone(&mut self, local: &mut Endpoint, at: usize) -> bool {
+        if local.timeouts.ping(self.links[at].id()).is_none()
+            || !self.links[at]
+                .health
+                .as_ref()
+                .is_some_and(Health::misses_ping)
+        {
+            return false;
+        }
+        let remote = self.remote(local);
+        let mut witness = None;
+        for (index, other) in self.links.iter_mut().enumerate() {
+            if let Some(health) = &other.health
+                && index != at
+                && health.is_responsive(local.now)
+            {
+                witness = Some(health.echoed());
+                // Its own next heartbeat may be seconds away.
+                other.ping(local, remote, LinkFrame::BYTES);
+                break;
+            }
+        }
+        self.links[at].on_outlived(local, witness)
     }
 
     /// Opens a frame of the ring that has come over link `at`.

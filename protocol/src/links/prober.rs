@@ -8,6 +8,7 @@
 //! | lacks an answer, or no token vouches for its peer  | the heartbeat interval, 100 ms               |
 //! | is watched: it is new, or there is evidence against it | the same, and longer with many links     |
 //! | has none of these reasons: heartbeats are suppressed | 500 ms for each link of this node, at least 1 s |
+//! | the same, but it is redundant and has a `LinkPing` | at most a twelfth of corosync's token timeout |
 
 use std::time::Duration;
 
@@ -117,6 +118,12 @@ impl Pace {
             suppressed: RECHECK.max(RECHECK * links / 2),
         }
     }
+
+    /// The pace of a link that must not be idle for longer than this.
+    pub(super) fn at_least_every(mut self, interval: Duration) -> Self {
+        self.suppressed = self.suppressed.min(interval.max(self.watched));
+        self
+    }
 }
 
 impl Check {
@@ -172,6 +179,15 @@ impl Prober {
             Confidence::High | Confidence::Doubted if self.urgent == 0 => self.watched,
             _ => self.usual,
         })
+    }
+
+    /// The planned time from the last heartbeat to the next one, while an answer is missing. Unlike
+    /// the time that has passed, it includes no pause of this node.
+    pub(super) fn interval(&self) -> Duration {
+        if self.urgent > 0 {
+            return RETRY;
+        }
+        self.next(Confidence::Low).since(self.last)
     }
 
     /// Counts a hello, and plans the next one. Returns whether this one is small.

@@ -144,6 +144,45 @@ pub struct PeerSettings {
     pub addresses: Addresses,
 }
 
+/// When a link is down although the peer answers on another one. The values are corosync's, which
+/// notices a dead link between `timeout - interval` and `timeout` after its failure. Here, it is
+/// noticed by the earlier of these times, if that leaves room for a few heartbeats.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct LinkPing {
+    /// `knet_ping_interval`.
+    pub interval: Duration,
+    /// `knet_ping_timeout`.
+    pub timeout: Duration,
+}
+
+impl LinkPing {
+    /// corosync's defaults for this token timeout.
+    pub fn for_token(token: Duration) -> Self {
+        Self {
+            interval: token / 4,
+            timeout: token / 2,
+        }
+    }
+
+    /// The longest time between two pings over an idle link.
+    pub(super) fn idle_max(self) -> Duration {
+        self.interval.min(self.earliest() / 3)
+    }
+
+    /// How long pings may be unanswered. The rest of the time passes before the first one, and
+    /// between the heartbeats that check the limit.
+    pub(super) fn unanswered_max(self) -> Duration {
+        (self.earliest() * 5 / 6).saturating_sub(self.idle_max())
+    }
+
+    /// A file may set only one of the two keys, so that the interval exceeds the timeout.
+    fn earliest(self) -> Duration {
+        self.timeout
+            .saturating_sub(self.interval)
+            .max(self.timeout / 4)
+    }
+}
+
 /// Settings of the links. [`check`](Self::check) tests them.
 #[derive(Clone, Debug)]
 pub struct LinkSettings {
@@ -164,6 +203,8 @@ pub struct LinkSettings {
     /// A peer that was silent for this long is reported as down. One second by default. At least
     /// three heartbeats, so that one lost datagram does not count as a dead node.
     pub peer_timeout: Duration,
+    /// When each of several links is down, by number. `None`: after the peer timeout.
+    pub pings: [Option<LinkPing>; LinkId::COUNT],
     /// Whether anything but proof may evict a peer before the peer timeout.
     pub detection: FailureDetection,
     /// Which links carry the frames.
@@ -217,6 +258,7 @@ impl LinkSettings {
             netmtu: Self::NETMTU_DEFAULT,
             heartbeat: Self::HEARTBEAT_DEFAULT,
             peer_timeout: Self::PEER_TIMEOUT_DEFAULT,
+            pings: [None; LinkId::COUNT],
             detection: FailureDetection::default(),
             mode: LinkMode::default(),
             priorities: [Self::PRIORITY_DEFAULT; LinkId::COUNT],

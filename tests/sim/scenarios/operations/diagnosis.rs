@@ -34,7 +34,7 @@ fn incidents_that_once_got_a_false_statement_get_none() {
 
 #[test]
 fn a_dead_unused_link_is_a_finding_within_seconds() {
-    for (nodes, limit) in [(2, 6_000), (3, 8_000), (5, 10_000)] {
+    for (nodes, limit) in [(2, 3_000), (3, 4_000), (5, 6_000)] {
         let paths = (2..=nodes)
             .flat_map(|node| [(1, node), (node, 1)])
             .collect();

@@ -235,3 +235,58 @@ fn a_node_whose_clock_missed_its_pause_hears_of_the_gap_before_the_merged_view()
     assert_eq!((losses(&world, &REST), losses(&world, &["c"])), (0, 1));
     world.finish();
 }
+
+fn with_two_links(seed: Seed, timing: Timing) -> World {
+    let options = Options {
+        timing,
+        links: 2,
+        ..Options::default()
+    };
+    let mut world = World::started(seed, ALL, options);
+    world.run_until_operational();
+    world.run_for(Duration::from_secs(20));
+    world
+}
+
+#[test]
+fn a_dead_link_is_down_before_corosync_could_notice_it() {
+    for timing in timings() {
+        let mut world = with_two_links(seed!(), timing);
+        let rings = world.rings_told();
+        for link in [1, 0, 1, 0] {
+            world.fail_switch(link);
+            world.run_for(timing.token_timeout / 4);
+            for (from, to) in [("a", "b"), ("a", "c"), ("b", "a"), ("c", "b")] {
+                let links = world.link_status(from, to);
+                assert!(!links[link].is_connected, "{from} to {to}, link {link}");
+                assert!(links[1 - link].is_connected);
+            }
+            world.heal_link(link);
+            world.run_for(Duration::from_secs(60));
+        }
+        assert_eq!(world.most_rings_since(&rings, ALL), 0);
+        world.finish();
+    }
+}
+
+#[test]
+fn no_link_is_down_because_its_node_was_silent() {
+    let timing = timings()[0];
+    let mut world = with_two_links(seed!(), timing);
+    for round in 1..=20 {
+        let lasts = unnoticed(timing) * round / 20;
+        if round % 2 == 0 {
+            world.pause("c", lasts);
+        } else {
+            world.cut(["c"], REST);
+        }
+        world.run_for(lasts);
+        world.heal();
+        world.run_for(Duration::from_secs(7));
+        for (from, to) in [("a", "c"), ("b", "c"), ("c", "a")] {
+            let links = world.link_status(from, to);
+            assert!(links.iter().all(|it| it.traffic.downs == 0), "{lasts:?}");
+        }
+    }
+    world.finish();
+}

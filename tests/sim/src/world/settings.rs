@@ -5,7 +5,7 @@ use std::time::Duration;
 use protocol::{
     Versions,
     crypto::{ClusterKey, Protection},
-    links::{Addresses, FailureDetection, LinkSettings, PeerSettings},
+    links::{Addresses, FailureDetection, LinkId, LinkPing, LinkSettings, PeerSettings},
     ring::RingSettings,
 };
 use services::executive::{Accounts, ArbiterList, ExecutiveSettings};
@@ -136,6 +136,8 @@ pub fn settings(options: &Options, nodes: &[&Identity], index: usize) -> Executi
         })
         .collect();
     let (timing, release) = (options.timing, options.release_of(own.id));
+    let ping = (timing.detection == FailureDetection::Compatible)
+        .then(|| LinkPing::for_token(timing.token_timeout));
     let links = LinkSettings {
         node: own.id,
         protection: protection(&options.protection, own.key),
@@ -144,6 +146,7 @@ pub fn settings(options: &Options, nodes: &[&Identity], index: usize) -> Executi
         netmtu: options.netmtu,
         heartbeat: timing.heartbeat,
         peer_timeout: timing.peer_timeout,
+        pings: [ping; LinkId::COUNT],
         detection: timing.detection,
         mode: options.link_mode,
         priorities: options.link_priorities,
