@@ -21,6 +21,9 @@ const GAP_PERCENT_MAX: u32 = 13;
 /// Within this time, a daemon has searched again and corrected a path MTU that was too low.
 const MTU_RETRIED: Delta = Delta::seconds(api::MTU_RAISE_INTERVAL.as_secs() * 3 / 2);
 
+/// Such a round trip delays every message noticeably, however long the timeouts are.
+const ROUND_TRIP_LONG: Delta = Delta::seconds(1);
+
 /// The figures of a link that a daemon finds lossy or poor.
 #[derive(Default)]
 struct LinkFigures {
@@ -196,7 +199,11 @@ impl LinkFigures {
         };
         add(latency.to, latency.from, self.loss.from);
         add(latency.from, latency.to, self.loss.to);
-        if symptoms.is_empty() && self.round_trip.is_some_and(|it| it >= timeline.timeout / 8) {
+        if symptoms.is_empty()
+            && self
+                .round_trip
+                .is_some_and(|it| it >= ROUND_TRIP_LONG.min(timeline.timeout / 8))
+        {
             symptoms.push(latency);
         }
         symptoms
@@ -239,8 +246,12 @@ pub(crate) fn present<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
                 if !link.is_up && (is_stable || has_failed_alone) {
                     symptoms.push(on_link(Cause::LinkDown));
                 }
-                if link.is_up && (link.is_lossy || link.quality == Quality::Poor) {
-                    let figures = LinkFigures::of(link);
+                let figures = LinkFigures::of(link);
+                // An average far below the maximum comes from answers that have waited for a pause.
+                let is_late = is_stable
+                    && figures.round_trip >= Some(ROUND_TRIP_LONG)
+                    && link.rtt_us >= Some(link.rtt_max_us / 2);
+                if link.is_up && (link.is_lossy || link.quality == Quality::Poor || is_late) {
                     symptoms.extend(figures.symptoms(timeline, on_link(Cause::Latency)));
                 }
                 let is_narrow = link.mtu_bytes < widest[&link.link];

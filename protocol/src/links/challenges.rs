@@ -23,16 +23,13 @@
 //! has not issued exists only if a clone has issued it, and `NEVER` follows only after a fresh
 //! echo. In a cluster without a key, any machine could, so there is no such check.
 
-use std::{collections::VecDeque, time::Duration};
+use std::collections::VecDeque;
 
 use super::frame::Challenge;
 use crate::time::Instant;
 
 /// No node issues this challenge. Its echo tells a node that it is a clone.
 pub(super) const NEVER: Challenge = Challenge(u64::MAX);
-
-/// Maximum age of a challenge whose echo is accepted as proof.
-pub(super) const CHALLENGE_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// Number of challenges that are remembered. With 128 peers, this covers one second.
 const ISSUED_MAX: usize = 1_024;
@@ -80,10 +77,8 @@ impl Challenges {
         Challenge(self.next.0.saturating_sub(1))
     }
 
-    /// Whether `challenge` was issued by this node, is not below `floor`, and is at most
-    /// [`CHALLENGE_AGE_MAX`] old.
-    pub(super) fn is_fresh(&self, challenge: Challenge, floor: Challenge, now: Instant) -> bool {
-        (floor..self.next).contains(&challenge)
-            && now.since(challenge.issued()) <= CHALLENGE_AGE_MAX
+    /// Whether `challenge` was issued by this node at `oldest` or later, and is not below `floor`.
+    pub(super) fn is_fresh(&self, challenge: Challenge, floor: Challenge, oldest: Instant) -> bool {
+        (floor..self.next).contains(&challenge) && challenge.issued() >= oldest
     }
 }

@@ -120,7 +120,7 @@ impl Endpoint {
     pub(super) fn proof(&self, frame: &LinkFrame, floor: Challenge) -> Option<Challenge> {
         let echo = frame.echo().filter(|echo| echo.session == self.me.boot)?;
         self.challenges
-            .is_fresh(echo.challenge, floor, self.now)
+            .is_fresh(echo.challenge, floor, self.now - self.timeouts.base)
             .then_some(echo.challenge)
     }
 

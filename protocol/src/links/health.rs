@@ -303,8 +303,9 @@ pub(super) struct Timeouts {
     /// Maximum time without an echo. It is longer, because an echo needs both directions of the
     /// path.
     echo: Duration,
-    /// Maximum time without an echo in a datagram of the base size.
-    base: Duration,
+    /// Maximum time without an echo in a datagram of the base size. It is the longest of these
+    /// timeouts, so an older echo proves nothing.
+    pub(super) base: Duration,
     /// After a pause of this node, no contact ends before this time has passed.
     pub(super) grace: Duration,
     /// End of the last pause of this node.
@@ -374,7 +375,7 @@ const LATE_SHARE: u32 = 4;
 /// Minimum time, absolute and in heartbeats, after which a path that carries no datagram of the
 /// base size ends the contact. At the default heartbeat there are about forty attempts in this
 /// time. So even a path that loses every third datagram stays connected.
-const BASE_TIMEOUT_MIN: Duration = Duration::from_secs(5);
+pub(super) const BASE_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 const BASE_TIMEOUT_HEARTBEATS: u32 = 50;
 /// Only every fifth heartbeat has the base size, so the last such echo is older than the last sign
 /// of a peer that falls silent.

@@ -371,7 +371,9 @@ impl Link {
     /// link does not connect, it returns the reason from time to time.
     pub(super) fn on_claim(&mut self, local: &Endpoint) -> Option<DownCause> {
         let now = local.now;
-        let long = local.timeouts.heartbeat * UNANSWERED_HEARTBEATS;
+        // The echo may only be late, on a path that a long peer timeout was chosen for.
+        let long =
+            (local.timeouts.heartbeat * UNANSWERED_HEARTBEATS).max(local.timeouts.silence / 2);
         if self
             .heard
             .replace(now)

@@ -228,8 +228,7 @@ impl LinkSettings {
     pub const HEARTBEAT_DEFAULT: Duration = Duration::from_millis(100);
     /// The shortest time between two heartbeats.
     pub const HEARTBEAT_MIN: Duration = Duration::from_millis(10);
-    /// The longest time between two heartbeats. A heartbeat echoes the last received challenge,
-    /// which must not have expired by then.
+    /// The longest time between two heartbeats.
     pub const HEARTBEAT_MAX: Duration = Duration::from_secs(2);
     /// The default silence after which a peer is down.
     pub const PEER_TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);

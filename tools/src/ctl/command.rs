@@ -197,7 +197,8 @@ pub(super) fn reload(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     )
 }
 
-/// The node's state as soon as it `is_reached`, or else after the time `limit`.
+/// The node's state as soon as it `is_reached`, or else after the time `limit`. Without quorum,
+/// the node may be waiting for leases, so their length is added.
 pub(super) fn wait(
     daemon: &Daemon,
     limit: Duration,
@@ -206,7 +207,12 @@ pub(super) fn wait(
     let until = Instant::now() + limit;
     loop {
         let state = daemon.admin().node()?;
-        if is_reached(&state) || Instant::now() >= until {
+        let leases = if state.view.is_quorate {
+            Duration::ZERO
+        } else {
+            Duration::from_millis(state.ring.token_timeout_ms)
+        };
+        if is_reached(&state) || Instant::now() >= until + leases {
             return Ok(state);
         }
         thread::sleep(Duration::from_millis(50));

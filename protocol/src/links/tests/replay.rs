@@ -211,7 +211,7 @@ fn an_old_echo_proves_nothing() {
         .clone();
     world.kill(2);
     world.flying.clear();
-    world.run(challenges::CHALLENGE_AGE_MAX + ms(1));
+    world.run(health::BASE_TIMEOUT_MIN + ms(1));
     let now = world.now;
     world.host(1).handle(now, pong.from, &pong.bytes);
     assert_eq!(

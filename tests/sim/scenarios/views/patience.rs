@@ -290,3 +290,32 @@ fn no_link_is_down_because_its_node_was_silent() {
     }
     world.finish();
 }
+
+#[test]
+fn a_round_trip_of_seconds_evicts_no_node_that_the_timeout_covers() {
+    let mut world = cluster(seed!(), Timing::compatible(Duration::from_millis(16_650)));
+    let rings = world.rings_told();
+    let late = Quality {
+        delay: Duration::from_secs(3),
+        ..world.network_view().base()
+    };
+    for other in 0..2 {
+        world.network().set_path(2, other, late);
+        world.network().set_path(other, 2, late);
+    }
+    world.run_for(Duration::from_secs(150));
+    assert_eq!(
+        (world.most_rings_since(&rings, ALL), losses(&world, &ALL)),
+        (0, 0)
+    );
+    assert_eq!(
+        world.link_status("a", "c")[0].path_mtu,
+        world.link_status("a", "b")[0].path_mtu
+    );
+    world.crash("c");
+    failover(&mut world);
+    world.restart("c");
+    world.run_until_rings(&[&ALL], Duration::from_secs(150));
+    world.heal();
+    world.finish();
+}
