@@ -89,8 +89,8 @@ pub(super) static TOTEM: Section = Section {
             .any_number()
             .common(|it| it.ring.token_hold.to_value())
             .in_runtime_map(),
-        /// Time between two join messages of a node while a new ring forms. Must be less than
-        /// consensus.
+        /// Time between two join messages of a node while a new ring forms. If merge is shorter,
+        /// they are repeated that often. Must be less than consensus.
         milliseconds("join", 1, 60_000)
             .or("50")
             .reloads()

@@ -83,6 +83,8 @@ impl RingSettings {
     /// so that a member that returns costs no membership change and no quorum lease.
     pub fn for_detection(&self, links: &LinkSettings) -> Self {
         let mut ring = self.clone();
+        // Several waits are multiples of `join`. In corosync, it only spaces repetitions.
+        ring.join = ring.join.min(ring.merge);
         if links.detection == FailureDetection::Compatible {
             ring.token_timeout = ring.token_timeout.max(links.peer_timeout);
             ring.consensus = ring.consensus.max(links.peer_timeout);

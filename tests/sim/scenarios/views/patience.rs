@@ -319,3 +319,18 @@ fn a_round_trip_of_seconds_evicts_no_node_that_the_timeout_covers() {
     world.heal();
     world.finish();
 }
+
+#[test]
+fn a_long_join_interval_does_not_delay_a_rejoin() {
+    let timing = Timing {
+        join: Duration::from_secs(5),
+        ..timings()[1]
+    };
+    let mut world = cluster(seed!(), timing);
+    world.leave("c");
+    failover(&mut world);
+    world.run_for(Duration::from_secs(1));
+    world.restart("c");
+    world.run_until_rings(&[&ALL], Duration::from_secs(2));
+    world.finish();
+}
