@@ -71,9 +71,9 @@ impl PeerState {
         false
     }
 
-    pub(super) fn on_gather(&mut self, was_member: bool) {
+    pub(super) fn on_gather(&mut self, may_be_blamed: bool) {
         self.role = match self.quality {
-            Quality::Doubtful | Quality::Suspect if was_member => Role::Doubted,
+            Quality::Doubtful | Quality::Suspect if may_be_blamed => Role::Doubted,
             _ => Role::Outside,
         };
     }

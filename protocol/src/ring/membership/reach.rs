@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     identity::{Member, NodeId},
-    links::Quality,
+    links::{FailureDetection, Quality},
     mutant,
     ring_id::RingSeq,
     time::Instant,
@@ -111,10 +111,14 @@ impl Reach {
     }
 
     /// This node begins to gather: the current state of its links counts until a ring is installed.
-    pub(crate) fn on_gather(&mut self) {
+    ///
+    /// With corosync's timeouts, a doubtful link does not count against a member. All links of one
+    /// that has just returned from an outage are doubtful, and it must stay.
+    pub(crate) fn on_gather(&mut self, detection: FailureDetection) {
         self.is_installed = false;
         for (&node, peer) in &mut self.peers {
-            peer.on_gather(self.ring.iter().any(|member| member.node == node));
+            let was_member = self.ring.iter().any(|member| member.node == node);
+            peer.on_gather(was_member && detection == FailureDetection::Fast);
         }
         self.write_own_row();
     }

@@ -7,7 +7,7 @@ use tracing::debug;
 use super::stuck_token;
 use crate::{
     identity::Member,
-    links::{Destination, Routing},
+    links::{Destination, FailureDetection, Routing},
     mutant,
     ring::{
         cause::{GatherCause, Step},
@@ -97,7 +97,10 @@ impl Gather {
     /// `without` has ended.
     pub(crate) fn new(common: &mut Common, cause: GatherCause, without: Option<Member>) -> Self {
         common.timers.clear();
-        common.reach.on_gather();
+        common.reach.on_gather(match common.settings.stall_timeout {
+            Some(_) => FailureDetection::Compatible,
+            None => FailureDetection::Fast,
+        });
         let peers: Vec<_> = common.reach.peers().collect();
         let mut gather = Self {
             began: common.now,

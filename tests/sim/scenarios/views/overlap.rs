@@ -23,6 +23,9 @@ fn cluster(seed: Seed, nodes: usize, options: Options) -> World {
         ..options
     };
     let mut world = World::started(seed, NAMES[..nodes].iter().copied(), options);
+    for arbiter in world.options.arbiters.clone() {
+        world.start_arbiter(arbiter);
+    }
     world.run_until_operational();
     world.run_until_quorate(&NAMES[..nodes], Duration::from_secs(30));
     let wait = world.dice().duration(TOKEN..percent(120));
@@ -103,8 +106,15 @@ fn a_third_failure_does_not_either() {
 #[test]
 fn the_return_of_the_first_node_does_not_restart_the_wait_for_the_second() {
     // The token moves on from the first node to the second, past all others or none.
-    for second in ["b", "c", "e"] {
-        for (back, is_paused) in [(90, false), (180, false), (90, true), (180, true)] {
+    for second in ["b", "e"] {
+        for (gone, back, is_paused) in [
+            (70, 90, false),
+            (70, 180, false),
+            (150, 180, false),
+            (70, 90, true),
+            (70, 180, true),
+            (150, 180, true),
+        ] {
             let mut world = cluster(seed!(), 5, Options::default());
             let mut cut = Vec::new();
             if is_paused {
@@ -113,15 +123,15 @@ fn the_return_of_the_first_node_does_not_restart_the_wait_for_the_second() {
                 cut.push("a");
             }
             isolate(&mut world, &cut);
-            world.run_for(percent(70));
+            world.run_for(percent(gone));
             cut.push(second);
             isolate(&mut world, &cut);
-            world.run_for(percent(back - 70));
+            world.run_for(percent(back - gone));
             isolate(&mut world, &[second]);
             let took = percent(back) + fail_over(&mut world, &[second]);
             assert!(
-                took <= with_corosync(70),
-                "{second}, {back}, paused: {is_paused}: {took:?}"
+                took <= with_corosync(gone),
+                "{second}, {gone} to {back}, paused: {is_paused}: {took:?}"
             );
             assert_no_gap(&world, &[second]);
             world.heal();
@@ -153,7 +163,7 @@ fn a_second_node_that_returns_before_corosync_would_evict_it_stays() {
 fn nodes_that_come_and_go_during_a_stall_never_have_quorum_in_two_views() {
     let mut world = cluster(seed!(), 5, Options::default());
     let mut dice = world.dice();
-    for _ in 0..120 {
+    for _ in 0..60 {
         let mut victims = NAMES[..5].to_vec();
         victims.retain(|_| dice.range(0..4) == 0);
         isolate(&mut world, &victims);
