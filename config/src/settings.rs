@@ -10,6 +10,7 @@ use protocol::{
     links::{Addresses, FailureDetection, LinkSettings},
     ring::RingSettings,
 };
+use votes::lease;
 
 use crate::{arbiters::ListedArbiter, diagnostic::Diagnostic};
 
@@ -70,7 +71,20 @@ impl Config {
         let links = &self.executive.links;
         let ring = self.executive.ring.for_detection(links);
         let least = links.peer_timeout.min(ring.token_timeout + ring.consensus);
-        let most = least.max(ring.token_timeout) + ring.token_hold;
+        let mut most = least.max(ring.token_timeout) + ring.token_hold;
+        if let Some(quorum) = &self.executive.quorum {
+            let lease = lease::length_for(ring.token_timeout + ring.token_hold, quorum);
+            most = most.max(lease::with_margin(lease));
+        }
+        // corosync-qnetd needs this long to give up the connection of a node that has lost power.
+        let vote = self.qdevice().map(|device| device.timeout * 6 / 5);
+        let with_vote = match vote {
+            Some(vote) if vote > most => format!(
+                ", or {:.1} s if it needs the quorum device's vote",
+                vote.as_secs_f64()
+            ),
+            _ => String::new(),
+        };
         let other = match links.detection {
             FailureDetection::Fast => "\"compatible\" waits as long as corosync",
             FailureDetection::Compatible => {
@@ -79,8 +93,8 @@ impl Config {
         };
         format!(
             "a silent or paused node stays a member for {:.1} s, and failover starts within {:.1} \
-             s; after a crash or stop of its daemon, at once (totem.failure_detection is \"{}\": \
-             {other})",
+             s{with_vote}; after a crash or stop of its daemon, at once \
+             (totem.failure_detection is \"{}\": {other})",
             least.as_secs_f64(),
             most.as_secs_f64(),
             links.detection.name()

@@ -651,3 +651,12 @@ fn the_pings_of_a_link_follow_its_keys_or_else_the_token_timeout() {
         .map(|ping| ping.map(|it| [it.interval.as_millis(), it.timeout.as_millis()]));
     assert_eq!(pings[..2], [Some([2_500, 7_000]), Some([2_500, 5_000])]);
 }
+
+#[test]
+fn the_printed_failover_time_includes_the_wait_for_the_quorum_device() {
+    let quorum = "quorum {\nprovider: corosync_votequorum\ndevice {\nmodel: net\n}\n}\n";
+    let text = as_conf(&format!("{CONF_NODES}{quorum}"))
+        .expect("good")
+        .failure_detection();
+    assert!(text.contains("failover starts within 13.2 s;"), "{text}");
+}
