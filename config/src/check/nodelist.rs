@@ -468,6 +468,13 @@ impl Resolver<'_> {
         let location = text.location()?;
         let port = self.interfaces.port(link);
         if let Ok(address) = text.value.parse::<IpAddr>() {
+            if matches!(address, IpAddr::V6(address) if address.is_unicast_link_local()) {
+                let message = format!(
+                    "a node cannot bind to the link-local address {address} without an \
+                     interface: add it, as in \"{address}%eth0\""
+                );
+                report.warning(location, message);
+            }
             return Some(SocketAddr::new(address, port));
         }
         let name = format!("{} {}", text.name, quoted(&text.value));
@@ -479,6 +486,18 @@ impl Resolver<'_> {
                         location,
                         format!("{name} has no address that ip_version allows"),
                     );
+                }
+                if let Some(chosen) = chosen
+                    && addresses
+                        .iter()
+                        .any(|it| it.is_ipv4() == chosen.is_ipv4() && *it != chosen)
+                {
+                    let message = format!(
+                        "{name} has several addresses: this node uses {}, but others may choose \
+                         another one; write the address instead of the name",
+                        chosen.ip()
+                    );
+                    report.warning(location, message);
                 }
                 chosen
             }

@@ -660,3 +660,13 @@ fn the_printed_failover_time_includes_the_wait_for_the_quorum_device() {
         .failure_detection();
     assert!(text.contains("failover starts within 13.2 s;"), "{text}");
 }
+
+#[test]
+fn a_link_local_address_without_an_interface_gets_a_warning() {
+    let nodes = CONF_NODES.replace("ring0_addr: 192.0.2.", "ring0_addr: fe80::");
+    let text = match as_conf(&nodes) {
+        Ok(config) => format!("{:?}", config.warnings),
+        Err(problems) => problems.to_string(),
+    };
+    assert!(text.contains("fe80::2%eth0"), "{text}");
+}
