@@ -17,6 +17,7 @@ mod rolling_restart;
 mod runbooks;
 mod rust_corosync;
 mod takeover;
+mod timeouts;
 mod tools;
 
 pub(crate) fn tests() -> Vec<Test> {
@@ -36,6 +37,7 @@ pub(crate) fn tests() -> Vec<Test> {
         runbooks::tests(),
         rust_corosync::tests(),
         takeover::tests(),
+        timeouts::tests(),
         tools::tests(),
     ]
     .concat()
