@@ -214,6 +214,16 @@ mutants! {
     // Quorum and clients.
     /// Quorum is announced for a new view while lost nodes may still hold their quorum leases.
     AnnouncedAtOnce,
+    /// The wait for the lease of a lost node has no margin for clock drift.
+    LeaseWithoutMargin,
+    /// A quorum lease counts from the last visit of the token, not from the one before.
+    LeaseFromLastVisit,
+    /// The wait for the lease of a lost node ignores the promises in the roll call.
+    PromiseForgotten,
+    /// A restarted node assumes that no other node holds a lease.
+    RestartAssumesNoHolders,
+    /// A member with a lease does not list a lost node whose lease it believes to be over.
+    LostHolderUnlisted,
     /// The members wait for one whose pause was announced, and keep quorum, although they have no
     /// majority without it.
     NeededMemberAwaited,

@@ -227,6 +227,9 @@ impl QuorumLease {
             let proof = ring
                 .visits
                 .map(|visits| visits.previous.max(roll_call.unwrap_or_default()));
+            if mutant!(LeaseFromLastVisit) {
+                return self.renew(now, proof.max(ring.visits.map(|visits| visits.last)));
+            }
             return self.renew(now, proof);
         }
         self.end_ring(now, ring.visits);
@@ -259,6 +262,9 @@ impl QuorumLease {
     /// length. It counts from the last visit of the token here, or from when this node has
     /// `answered` that member's roll call.
     pub fn remaining(&self, now: Instant, length: Duration, answered: Option<Instant>) -> Duration {
+        if mutant!(PromiseForgotten) && answered.is_some() {
+            return self.remaining(now, length, None);
+        }
         let Some(last) = self.last_visit.max(answered) else {
             return Duration::ZERO;
         };
@@ -400,6 +406,9 @@ impl Renewer {
 
 /// The length of a lease, with a margin for clock drift.
 pub fn with_margin(lease: Duration) -> Duration {
+    if mutant!(LeaseWithoutMargin) {
+        return lease;
+    }
     lease + lease / 64
 }
 

@@ -10,21 +10,22 @@
 //! Rings and files are not part of the state. Instead, each state is checked for all pairs of
 //! disjoint rings.
 //!
-//! [`Leases`] is a second model, of the arbiters' grants.
+//! [`Leases`] is a second model, of the arbiters' grants, and [`Views`] a third, of the quorum
+//! lease.
 //!
-//! Not covered: quorum leases (see the simulator), and what is outside the promise
-//! (`docs/reference/guarantees.md`).
+//! Not covered: what is outside the promise (`docs/reference/guarantees.md`).
 
 mod arbiter;
 mod cluster;
 mod menus;
 #[cfg(test)]
 mod searches;
+mod views;
 
 use protocol::mutant::{self, Mutant};
 use stateright::{Checker, HasDiscoveries, Model};
 
-pub use self::{arbiter::Leases, cluster::Cluster};
+pub use self::{arbiter::Leases, cluster::Cluster, views::Views};
 
 /// The result of a search.
 #[derive(Debug)]

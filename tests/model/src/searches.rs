@@ -68,12 +68,15 @@ fn founding() {
     holds(|changes| Cluster::of_four(changes).unfounded(), [1, 2, 3]);
 }
 
+fn is_full() -> bool {
+    ["FULL", "DEEP"]
+        .iter()
+        .any(|name| std::env::var_os(name).is_some())
+}
+
 /// Checks the first bounds in the short run, and the second in the others.
 fn leases_hold(short: Leases, full: Leases) {
-    let is_full = ["FULL", "DEEP"]
-        .iter()
-        .any(|name| std::env::var_os(name).is_some());
-    let Outcome { states, violation } = if is_full { full } else { short }.check();
+    let Outcome { states, violation } = if is_full() { full } else { short }.check();
     println!("{states} states");
     assert_eq!(violation, None);
 }
@@ -103,4 +106,35 @@ fn an_arbiter_of_four_nodes() {
         ticks,
     };
     leases_hold(bounds(3, 0), bounds(3, 2));
+}
+
+#[test]
+fn quorum_leases() {
+    let short = Views::SHORT;
+    let full = [
+        Views {
+            rings: 2,
+            renewals: 1,
+            ticks: 1,
+            ..short
+        },
+        Views {
+            renewals: 3,
+            ..short
+        },
+        Views {
+            faults: 2,
+            ticks: 1,
+            ..short
+        },
+    ];
+    for bounds in if is_full() {
+        full.to_vec()
+    } else {
+        vec![short]
+    } {
+        let Outcome { states, violation } = bounds.check();
+        println!("{states} states");
+        assert_eq!(violation, None, "{bounds:?}");
+    }
 }

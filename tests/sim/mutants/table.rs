@@ -1,6 +1,6 @@
 //! For each rule, the run that is known to detect its breach.
 
-use model::{Cluster, Leases};
+use model::{Cluster, Leases, Views};
 use protocol::mutant::Mutant;
 
 use crate::{probe::Probe, scenarios};
@@ -86,6 +86,16 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         }
         M::LeaseOutlastsGrant => scenario!(a_member_without_a_grant_of_its_own_has_no_quorum),
         M::AnyArbiterVotes => scenario!(only_the_arbiters_of_the_voter_set_count),
+        M::LeaseWithoutMargin
+        | M::LeaseFromLastVisit
+        | M::PromiseForgotten
+        | M::RestartAssumesNoHolders
+        | M::LostHolderUnlisted => {
+            vec![Probe::Scenario {
+                name: "the model of views",
+                run: no_view_excludes_a_lease,
+            }]
+        }
         M::AnnouncedAtOnce => random(&[5]),
         M::NeededMemberAwaited => scenario!(nobody_waits_for_a_node_that_may_have_quorum_alone),
         M::RestartForgetsToWait => random(&[21]),
@@ -158,6 +168,12 @@ fn one_side_has_the_vote() {
         if let Some(violation) = leases.check().violation {
             panic!("{violation}");
         }
+    }
+}
+
+fn no_view_excludes_a_lease() {
+    if let Some(violation) = Views::SHORT.check().violation {
+        panic!("{violation}");
     }
 }
 

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use protocol::{BootId, Instant, Member, NodeId};
+use protocol::{BootId, Instant, Member, NodeId, mutant};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{QuorumLease, without_margin};
@@ -101,6 +101,9 @@ impl LeaseHolders {
     /// After a restart this node does not know the members of its previous incarnation's last ring.
     /// So any of these nodes may still hold a lease until then.
     pub fn assume(&mut self, nodes: impl Iterator<Item = NodeId>, until: Instant) {
+        if mutant!(RestartAssumesNoHolders) {
+            return;
+        }
         for node in nodes {
             let boot = ASSUMED;
             self.former.insert(Member { node, boot }, until);
@@ -151,6 +154,9 @@ impl LeaseHolders {
         for (&member, until) in &self.former {
             let remaining = until.since(now);
             holders.push(LeaseHolder { member, remaining });
+        }
+        if mutant!(LostHolderUnlisted) {
+            self.lost.clear();
         }
         // Listed without time, these keep the assumptions of restarted members in force.
         for &member in &self.lost {
