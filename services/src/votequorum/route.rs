@@ -42,18 +42,20 @@ impl Route {
         };
         let guarantee = match message {
             VoteMessage::Register(_)
-            | VoteMessage::LeasesOver
             | VoteMessage::LeaseLength(_)
             | VoteMessage::Addresses(_)
             | VoteMessage::Change(Change::Device(_) | Change::Leaving | Change::Stored(_)) => {
                 Guarantee::Agreed
             }
-            // No member may apply an administrator's change before all have it.
-            VoteMessage::Change(_) => Guarantee::Safe,
+            // No member may apply an administrator's change before all have it. And a member that
+            // has missed the end of the leases may be renewing one, in a ring with the lost node.
+            VoteMessage::Change(_) | VoteMessage::LeasesOver => Guarantee::Safe,
         };
+        let is_awaited =
+            guarantee == Guarantee::Agreed || matches!(message, VoteMessage::LeasesOver);
         let class = match self {
             // The view may be waiting for this very message. Administrators' changes can wait.
-            Self::Deciding(_) if guarantee == Guarantee::Agreed => Class::Sync,
+            Self::Deciding(_) if is_awaited => Class::Sync,
             _ => Class::Control,
         };
         out.send(OrderedMessage::own(class, guarantee, message.encode(&ring)));
@@ -62,5 +64,27 @@ impl Route {
     /// Sends a change of votes.
     pub(super) fn change(self, change: Change, out: &mut Outbox) {
         self.multicast(&VoteMessage::Change(change), out);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::outbox::Action;
+
+    /// The model of the lease relies on this.
+    #[test]
+    fn leases_are_over_only_when_all_members_have_the_message() {
+        let ring = RingId {
+            seq: protocol::RingSeq(4),
+            rep: protocol::NodeId::new(1).unwrap(),
+            nonce: 0,
+        };
+        let mut out = Outbox::default();
+        Route::Deciding(ring).multicast(&VoteMessage::LeasesOver, &mut out);
+        let Some(Action::Multicast(sent)) = out.pop() else {
+            panic!("no message")
+        };
+        assert_eq!((sent.class, sent.guarantee), (Class::Sync, Guarantee::Safe));
     }
 }
