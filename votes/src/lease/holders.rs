@@ -232,17 +232,24 @@ impl LeaseHolders {
     /// The sync is complete: merges what its `members` know of lease holders outside the
     /// configuration.
     pub fn unite(&mut self, now: Instant, members: &[Member], reports: &[ReceivedReport]) {
-        for ReceivedReport { report, at } in reports {
-            for holder in &report.holders {
-                self.hold_until(holder.member, *at + holder.remaining);
-            }
-        }
         // A node that has just started assumes that all others hold leases. That would delay every
         // rejoin while a third node is down, so it does not count if other members know better.
         let is_known = is_known_by_majority(reports);
+        if is_known {
+            self.former.retain(|holder, _| holder.boot != ASSUMED);
+        }
+        for ReceivedReport { report, at } in reports {
+            // What that majority assumes itself stays: its last ring may have ended during the wait.
+            let may_assume = !is_known || report.votes.quorate;
+            for holder in &report.holders {
+                if may_assume || holder.member.boot != ASSUMED {
+                    self.hold_until(holder.member, *at + holder.remaining);
+                }
+            }
+        }
         let is_refuted = |node: NodeId| {
             let mut reports = reports.iter().map(|received| &received.report);
-            is_known || reports.any(|report| report.has_lease() && !report.lists(node.get()))
+            reports.any(|report| report.has_lease() && !report.lists(node.get()))
         };
         self.former
             .retain(|holder, _| holder.boot != ASSUMED || !is_refuted(holder.node));

@@ -366,6 +366,20 @@ fn nodes_that_restart_together_wait_for_all_that_are_absent() {
 }
 
 #[test]
+fn a_second_ring_does_not_end_the_wait_of_restarted_nodes() {
+    let mut cluster = Cluster::of(options(3));
+    cluster.start(1);
+    cluster.start(2);
+    for _ in 0..2 {
+        cluster.form(&[1, 2]);
+        cluster.settle();
+        assert!(!cluster.quorate(1), "node 3 may hold a lease");
+    }
+    cluster.pass(milliseconds(2_100));
+    assert!(cluster.quorate(1));
+}
+
+#[test]
 fn a_node_that_restarts_waits_for_the_leases_of_a_ring_that_needed_a_poor_link() {
     // Node 3 is absent, so the others need the poor link between them. Their ring waits four times
     // as long for its token.
