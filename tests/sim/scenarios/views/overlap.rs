@@ -1,4 +1,4 @@
-//! Failures that overlap, with the timeouts of a `corosync.conf`. The victims are cut off and keep
+//! Failures that overlap, with the timeouts of a `corosync.conf`. Most victims are cut off and keep
 //! running, so the invariant *one quorate side* checks their leases after every turn.
 
 use std::time::Duration;
@@ -173,4 +173,48 @@ fn nodes_that_come_and_go_during_a_stall_never_have_quorum_in_two_views() {
     }
     world.heal();
     world.finish();
+}
+
+/// A node that runs gives up its ring in time. For a paused one, only the end of its lease counts.
+fn assert_lease_ends_first(world: &mut World, paused: &str, victims: &[&str]) {
+    world.pause(paused, TOKEN * 4);
+    fail_over(world, victims);
+    // The invariant skips paused nodes. This is the answer if it resumed now.
+    let node = &world.nodes()[world.index(paused)];
+    let executive = node.executive.as_ref().expect("it is only paused");
+    assert_eq!(executive.quorate_in(node.clock.local(world.now())), None);
+    world.run_for(TOKEN * 4);
+    world.heal();
+    world.finish();
+}
+
+#[test]
+fn the_lease_of_a_second_node_ends_with_the_shared_wait() {
+    for apart in [90, 190] {
+        let mut world = cluster(seed!(), 5, Options::default());
+        isolate(&mut world, &["b"]);
+        world.run_for(percent(apart));
+        assert_lease_ends_first(&mut world, "d", &["b", "d"]);
+    }
+}
+
+#[test]
+fn one_rotation_after_a_stall_renews_no_lease() {
+    // The victim gets the token twice, and all others once.
+    for (victim, next) in [("a", 1), ("b", 2), ("c", 0)] {
+        let mut world = cluster(seed!(), 3, Options::default());
+        isolate(&mut world, &[victim]);
+        world.run_for(percent(70));
+        let visits = |world: &World| world.nodes()[next].executive.as_ref()?.ring().visits();
+        let before = visits(&world);
+        world.heal();
+        while visits(&world) == before {
+            world.run_for(Duration::from_micros(100));
+        }
+        for other in NAMES[..3].iter().filter(|it| **it != victim) {
+            world.cut_one_way(victim, other);
+        }
+        world.run_for(percent(10));
+        assert_lease_ends_first(&mut world, victim, &[victim]);
+    }
 }
