@@ -73,8 +73,18 @@ impl History {
         self.informed.extend(members);
     }
 
-    /// Why the members, which run with this file, cannot rule out that absent nodes have quorum.
-    pub(super) fn exception(&self, members: &Hosts, file: &File) -> Option<Exception> {
+    /// Why the members cannot rule out that absent nodes have quorum.
+    pub(super) fn exception_for(&self, partition: &Partition) -> Option<Exception> {
+        // `-v` does not bind nodes that were absent, or have restarted since. They count by the file.
+        let has_extra_votes = partition.theirs.members.values().any(|&votes| votes > 1);
+        if has_extra_votes && Rule::of(&partition.file).is_won_without(&partition.members) {
+            return Some(Exception::EarlierVotes);
+        }
+        self.exception(&partition.members, &partition.file)
+    }
+
+    /// The same for members that count by this file.
+    fn exception(&self, members: &Hosts, file: &File) -> Option<Exception> {
         let informed = members & &self.informed;
         let judge = |rule: &Rule| {
             let is_anyone_absent = rule.votes_outside(members) > 0;

@@ -215,7 +215,7 @@ impl<'a> Player<'a> {
         if !matches!(symptom, Symptom::NoQuorum | Symptom::FewerVotes) {
             return Err(worse(symptom));
         }
-        let exception = self.history.exception(&partition.members, &partition.file);
+        let exception = self.history.exception_for(partition);
         let exception = exception.ok_or_else(|| worse(symptom))?;
         if self.trial.forced.len() == self.runbook.forces_max {
             return Err(worse(Symptom::NeedsForce));
