@@ -264,7 +264,7 @@ impl ViewGate {
     ) -> Option<LeaseEvent> {
         let outcome = VoteOutcome::of(votes);
         let verdict = votes.verdict();
-        let must_wait = outcome == VoteOutcome::Enough && self.must_wait(now, verdict.reason);
+        let must_wait = outcome == VoteOutcome::Enough && self.must_wait(verdict.reason);
         let is_new_view = self.advance(outcome, must_wait);
         if outcome == VoteOutcome::Undecided {
             return self.lease.leave_open(now);
@@ -302,20 +302,13 @@ impl ViewGate {
     }
 
     /// Whether quorum for this reason has to wait for the leases of lost nodes.
-    fn must_wait(&self, now: Instant, reason: Reason) -> bool {
+    fn must_wait(&self, reason: Reason) -> bool {
         if mutant!(AnnouncedAtOnce) {
             return false;
         }
-        // With `two_node`, both nodes have quorum without the other one anyway.
-        if reason == Reason::TwoNode || self.state.wait() == LeaseWait::Over {
-            return false;
-        }
-        // A held view is released at one position in the total order, whatever this clock says.
-        let holds_view = self
-            .state
-            .next()
-            .is_some_and(|next| next.replaces_quorate_view);
-        holds_view || self.holders.expire_at(now).is_some()
+        // With `two_node`, both nodes have quorum without the other one anyway. This node's clock ends
+        // no wait: a member may have left since the sync, and renewed a lease in another ring.
+        reason != Reason::TwoNode && self.state.wait() != LeaseWait::Over
     }
 
     /// Moves a view that is held back to its next state. Returns whether clients get it now.
