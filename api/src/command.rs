@@ -21,8 +21,8 @@ pub enum Command {
     ReplaceConfig {
         /// The new file, in the syntax of the present ones, with a higher `totem.config_version`.
         text: String,
-        /// The absent nodes are off. If they are needed for quorum or for the change, they lose
-        /// their votes.
+        /// The absent nodes are off. If they are needed for quorum or for the change, quorum is
+        /// forced.
         #[serde(default)]
         force: bool,
     },
@@ -61,9 +61,15 @@ pub enum Command {
         /// The node that waits.
         node: u32,
     },
-    /// The absent nodes are off, and the members become the only voters. It succeeds at once, and
-    /// is lost if the membership changes meanwhile.
-    ForceQuorum,
+    /// The absent nodes are off, so only the votes of the members are expected. It succeeds at
+    /// once, and is lost if the membership changes meanwhile.
+    ForceQuorum {
+        /// Otherwise it ends with a reload, or when all members have restarted.
+        #[serde(default)]
+        permanent: bool,
+    },
+    /// Ends force, even if the members lose quorum. It succeeds like `force_quorum`.
+    UndoForce,
 }
 
 /// Permission for one new machine to become a node.

@@ -228,6 +228,11 @@ pub struct Quorum {
     pub voter_sets: Vec<String>,
     /// How often quorum has been forced.
     pub forced: u32,
+    /// The force that is in effect now.
+    pub force: Option<QuorumForce>,
+    /// The votes that an operator, last man standing or downscaling has set are in effect: those
+    /// after `adjusted=` in `voter_sets`.
+    pub is_adjusted: bool,
     /// Members that have not been given their votes yet.
     pub without_vote: Vec<u32>,
     /// A change of the votes is on its way, and is expected to end by itself.
@@ -238,6 +243,29 @@ pub struct Quorum {
     pub options: Vec<QuorumOption>,
     /// `None` if no quorum device is configured or registered.
     pub device: Option<Device>,
+}
+
+words! {
+    /// How long quorum is forced, unless the absent nodes return.
+    enum QuorumForce {
+        /// Until a reload, or until all members have restarted.
+        Temporary "temporary"
+        /// Until it is undone.
+        Permanent "permanent"
+    }
+}
+
+impl QuorumForce {
+    /// What it means for the administrator.
+    pub fn warning(self) -> String {
+        let end = match self {
+            Self::Temporary => "until the next reload or restart",
+            _ => "permanently, also across restarts",
+        };
+        format!(
+            "quorum is forced {end}; absent nodes that start out of reach can cause split brain"
+        )
+    }
 }
 
 words! {

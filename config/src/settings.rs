@@ -132,6 +132,14 @@ impl Config {
         arbiter.settings(&self.executive.links.protection).key
     }
 
+    /// A text that this configuration puts into cmap.
+    pub(crate) fn entry(&self, name: &str) -> Option<&String> {
+        match self.entries.get(name)? {
+            TypedValue::String(text) => Some(text),
+            _ => None,
+        }
+    }
+
     /// The quorum device, unless it consists of arbiters.
     pub(crate) fn qdevice(&self) -> Option<votes::DeviceSettings> {
         let device = self.executive.quorum.as_ref()?.device;

@@ -115,6 +115,10 @@ impl<'a> Driver<'a> {
                 self.executor.io.observer.end(exit);
                 self.executor.io.admin.finish();
                 self.executor.io.reload.finish(self.clock.now());
+                // After a kill request or a fault, the other nodes wait for this process to end.
+                if matches!(exit, Exit::Done | Exit::Restart) {
+                    self.executor.io.store.finish();
+                }
                 return exit;
             }
             self.executor.refresh_crash_notice();

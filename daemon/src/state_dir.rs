@@ -34,12 +34,14 @@ pub(crate) use self::store::Store;
 use self::{
     filesystem::{Directory, Disk},
     ring_seq_file::{Record, RecordError},
-    votes_file::VotesRecord,
 };
 use crate::clock::unix_time;
 
 /// Distance between the mark on disk and the ring sequence for which it was written.
 pub(crate) const RESERVE: u64 = 1024;
+
+/// Without the node id: a node that is renumbered keeps its votes, and no older record stays behind.
+const VOTES_NAME: &str = "votes";
 
 /// The directory with a node's state (`system.state_dir`).
 #[derive(Clone, Debug)]
@@ -126,7 +128,7 @@ impl StateDir {
 
     /// The file with the votes.
     pub(crate) fn votes_file(&self) -> PathBuf {
-        self.disk.path(&self.votes_name())
+        self.disk.path(VOTES_NAME)
     }
 
     /// A file that only a later release can read, and the error. The node must not start: it would
@@ -147,11 +149,19 @@ impl StateDir {
 }
 
 impl<D: Disk> StateDir<D> {
-    /// Reads both files. Blocks until the disk responds.
+    /// Reads both files for a new incarnation. Blocks until the disk responds.
     pub(crate) fn read(&self) -> Found {
+        let mut votes = self.load_votes();
+        // If the holders stayed on disk, they would be believed after a crash, too.
+        if let LoadedVotes::Stored(stored) = &mut votes
+            && let Some(holders) = stored.lease_holders.take()
+            && self.store_votes(stored).is_ok()
+        {
+            stored.lease_holders = Some(holders);
+        }
         Found {
             ring_seq: self.load(),
-            votes: self.load_votes(),
+            votes,
         }
     }
 
@@ -199,28 +209,20 @@ impl<D: Disk> StateDir<D> {
 
     /// Reads the votes. Blocks until the disk responds.
     pub(crate) fn load_votes(&self) -> LoadedVotes {
-        let bytes = match self
-            .disk
-            .read(&self.votes_name(), votes_file::BYTES_MAX as u64 + 1)
-        {
+        let bytes = match self.disk.read(VOTES_NAME, votes_file::BYTES_MAX as u64 + 1) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return LoadedVotes::Missing,
             Err(error) => return LoadedVotes::Unusable(Unusable::Unreadable(error.kind())),
         };
-        match VotesRecord::decode(&bytes) {
-            Ok(record) if record.node == self.node => LoadedVotes::Stored(record.votes),
-            Ok(record) => LoadedVotes::Unusable(Unusable::Foreign(record.node)),
+        match votes_file::decode(&bytes) {
+            Ok(votes) => LoadedVotes::Stored(votes),
             Err(error) => LoadedVotes::Unusable(error.into()),
         }
     }
 
     /// Writes the votes to stable storage, with the same guarantees as [`store`](Self::store).
     pub(crate) fn store_votes(&self, votes: &StoredVotes) -> io::Result<()> {
-        let record = VotesRecord {
-            node: self.node,
-            votes: votes.clone(),
-        };
-        self.replace(&self.votes_name(), record.encode().as_bytes())
+        self.replace(VOTES_NAME, votes_file::encode(votes).as_bytes())
     }
 
     /// Writes a small file to stable storage, and removes it. Blocks until the disk responds.
@@ -260,10 +262,6 @@ impl<D: Disk> StateDir<D> {
 
     fn name(&self) -> String {
         format!("ringid_{}", self.node)
-    }
-
-    fn votes_name(&self) -> String {
-        format!("votes_{}", self.node)
     }
 }
 

@@ -204,6 +204,12 @@ mutants! {
     DeviceIsWitness,
     /// A node that has lost its state directory keeps its vote.
     BlankDiskVotes,
+    /// A machine is taken to be off when another one has its node id.
+    ReplacedMachineIsOff,
+    /// Votes that were set at run time give quorum after all members have restarted.
+    ForceSurvivesRestart,
+    /// Restarted nodes count by their files, although others may count by adjusted votes.
+    AdjustmentIgnored,
     /// A partition without quorum follows its files (corosync to this day).
     ChangeWithoutQuorum,
     /// A proposal is decided as soon as one member has stored it.

@@ -159,7 +159,10 @@ impl Admin {
                 out.send(AdminMessage::Admit(node).send());
                 out.conclude(id, Ok(()));
             }
-            Command::ForceQuorum | Command::Reload | Command::ReplaceConfig { .. } => {
+            Command::ForceQuorum { .. }
+            | Command::UndoForce
+            | Command::Reload
+            | Command::ReplaceConfig { .. } => {
                 unreachable!("another service handles it")
             }
         }

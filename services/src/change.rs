@@ -55,6 +55,7 @@ use self::{
 use crate::{
     cmap::Map,
     dlm::objection_to_move,
+    node::view::VotesObjection,
     node::{
         dependents::Dependents,
         effect::{
@@ -157,7 +158,7 @@ impl Changes {
         &mut self,
         check: CheckId,
         checked: Checked,
-        votes_objection: Option<String>,
+        votes_objection: Option<VotesObjection>,
         dependents: &Dependents,
         out: &mut Outbox,
     ) {
@@ -458,7 +459,13 @@ impl Changes {
         }
         let clients = self.requests.finish(now, out);
         let result = outcome.result();
+        // Reloads that the daemon begins by itself have no client, and that of a proposal waits
+        // elsewhere.
+        let is_reload = outcome.is_accepted() && !clients.is_empty();
         self.carry_out(by, outcome, map, out);
+        if is_reload {
+            out.push(Action::Reloaded);
+        }
         for client in clients {
             out.conclude(client, result.clone());
         }

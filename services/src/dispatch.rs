@@ -18,7 +18,7 @@ use protocol::{
     ring::{Delivery, RollCallPromise},
 };
 use tracing::{debug, trace, warn};
-use votes::{Change, lease::RingWatch};
+use votes::{Change, Force, lease::RingWatch};
 
 use crate::{
     admin::{Admin, CommandFacts, query::Queries},
@@ -365,7 +365,7 @@ impl Services {
                 let dlm = self.cpg.dlm_use();
                 self.cfg.handle_request(now, client, request, &dlm, out);
             }
-            Request::Cmap(request) => match self.objection(&request) {
+            Request::Cmap(request) => match self.objection(now, &request) {
                 Some(code) => out.reply(client, Reply::Refused(code)),
                 None => self.cmap.handle_request(now, client, request, out),
             },
@@ -398,7 +398,9 @@ impl Services {
                 self.quorum.handle_request(client, request, &view, out);
             }
             Request::Votequorum(request) => match &mut self.votequorum {
-                Some(votequorum) => votequorum.handle_request(now, client, request, out),
+                Some(votequorum) => {
+                    votequorum.handle_request(now, client, request, self.cmap.map(), out);
+                }
                 None => out.reply(client, Reply::Refused(CsError::NotSupported)),
             },
             Request::Unknown => out.reply(client, Reply::Refused(CsError::NotSupported)),
@@ -464,22 +466,23 @@ impl Services {
         command: Command,
         out: &mut Outbox,
     ) -> Result<(), Error> {
-        let is_force = matches!(
+        let is_forced = matches!(
             command,
-            Command::ForceQuorum | Command::ReplaceConfig { force: true, .. }
+            Command::ReplaceConfig { force: true, .. } | Command::RotateKey { force: true }
         );
-        if is_force
-            && self
-                .votequorum
-                .as_ref()
-                .is_some_and(|votes| votes.has_rival(now))
-        {
-            let message = "the arbiters vote for another partition, so it is running, and force would cause split brain; \
-                           power it off, and this one gets their vote after 5 s";
-            return Err(Error::new(ErrorKind::Refused, message));
+        if is_forced && let Some(votequorum) = &self.votequorum {
+            votequorum.check(now, &Change::Force(Force::Temporary))?;
         }
         match command {
-            Command::ForceQuorum => self.force_quorum(id, out)?,
+            Command::ForceQuorum { permanent } => {
+                let force = if permanent {
+                    Force::Permanent
+                } else {
+                    Force::Temporary
+                };
+                self.change_votes(now, id, Change::Force(force), out)?;
+            }
+            Command::UndoForce => self.change_votes(now, id, Change::UndoForce, out)?,
             Command::Reload => self.changes.reload(now, Some(id.into()), out),
             Command::ReplaceConfig { text, force } => {
                 self.changes.propose_file(now, id, text, force, out);
@@ -489,19 +492,17 @@ impl Services {
         Ok(())
     }
 
-    fn force_quorum(&mut self, id: CommandId, out: &mut Outbox) -> Result<(), Error> {
+    fn change_votes(
+        &self,
+        now: Instant,
+        id: CommandId,
+        change: Change,
+        out: &mut Outbox,
+    ) -> Result<(), Error> {
         let no_provider = Error::new(ErrorKind::Refused, "no quorum provider is configured");
-        let votequorum = self.votequorum.as_mut().ok_or(no_provider)?;
-        votequorum
-            .check(&Change::Force)
-            .map_err(|code| match code {
-                CsError::TryAgain => Error::new(ErrorKind::Busy, "the membership is changing"),
-                _ => Error::new(
-                    ErrorKind::Refused,
-                    "quorum cannot be forced: `journalctl -u corosync` shows why",
-                ),
-            })?;
-        votequorum.propose(Change::Force, out);
+        let votequorum = self.votequorum.as_ref().ok_or(no_provider)?;
+        votequorum.check(now, &change)?;
+        votequorum.propose(change, out);
         out.conclude(id, Ok(()));
         Ok(())
     }
@@ -514,11 +515,16 @@ impl Services {
     }
 
     /// Why an action that a client requests through cmap is impossible.
-    fn objection(&self, request: &ipc::message::cmap::Request) -> Option<CsError> {
+    fn objection(&self, now: Instant, request: &ipc::message::cmap::Request) -> Option<CsError> {
         match (self.cmap.requested(request)?, &self.votequorum) {
-            (Trigger::ExpectedVotes(votes), Some(votequorum)) => {
-                votequorum.check(&Change::Expected(votes)).err()
-            }
+            (Trigger::ExpectedVotes(votes), Some(votequorum)) => votequorum
+                .check(now, &Change::Expected(votes))
+                .err()
+                .map(|it| it.code()),
+            (Trigger::CancelWaitForAll, Some(votequorum)) => votequorum
+                .check(now, &Change::CancelWaitForAll)
+                .err()
+                .map(|it| it.code()),
             (Trigger::ExpectedVotes(_) | Trigger::CancelWaitForAll, None) => {
                 Some(CsError::NotSupported)
             }
@@ -536,6 +542,20 @@ impl Services {
         self.quorum.shut_down(out);
         if let Some(votequorum) = &mut self.votequorum {
             votequorum.shut_down(out);
+        }
+    }
+
+    /// The node has left its ring, and promises nothing any more.
+    pub(crate) fn handle_left(&mut self, now: Instant, out: &mut Outbox) {
+        if let Some(votequorum) = &mut self.votequorum {
+            votequorum.handle_left(now, out);
+        }
+    }
+
+    /// A reload that an administrator has asked this node for is applied.
+    pub(crate) fn handle_reloaded(&self, out: &mut Outbox) {
+        if let Some(votequorum) = &self.votequorum {
+            votequorum.propose(Change::Reloaded, out);
         }
     }
 
@@ -559,7 +579,7 @@ impl Services {
                 }
                 Trigger::ExpectedVotes(votes) => {
                     if let Some(votequorum) = &mut self.votequorum {
-                        votequorum.request_change(Change::Expected(votes), out);
+                        votequorum.propose(Change::Expected(votes), out);
                     }
                 }
             }
@@ -620,12 +640,11 @@ impl Services {
 
     /// This node's configuration was checked.
     pub(crate) fn handle_checked(&mut self, check: CheckId, checked: Checked, out: &mut Outbox) {
-        let obstacle = match (&checked, &self.votequorum) {
-            (Checked::Good(settings), Some(votequorum)) => settings
+        let obstacle = match (&checked, self.votes()) {
+            (Checked::Good(settings), Some(votes)) => settings
                 .quorum
                 .as_ref()
-                .and_then(|quorum| votequorum.votes().obstacle(quorum))
-                .map(|obstacle| obstacle.to_string()),
+                .and_then(|quorum| votes.objection(quorum)),
             _ => None,
         };
         self.changes
@@ -649,7 +668,7 @@ impl Services {
         if self.changes.advance(now, &facts, &self.dependents(), out)
             && let Some(votequorum) = &mut self.votequorum
         {
-            votequorum.propose(Change::Force, out);
+            votequorum.propose(Change::Force(Force::Temporary), out);
         }
     }
 

@@ -806,6 +806,7 @@ impl Executive {
             }
             Action::Reconfigure(settings) => self.reconfigure(now, &settings),
             Action::Wish(settings) => self.services.wish(now, &settings, &mut self.out),
+            Action::Reloaded => self.services.handle_reloaded(&mut self.out),
             Action::Agree(file) => {
                 self.config_sync.keep(now, file.clone());
                 self.out
@@ -915,7 +916,10 @@ impl Executive {
             }
             Output::Deliver(delivery) => self.on_delivery(now, delivery),
             Output::Configure(configuration) => self.on_configuration(now, configuration),
-            Output::Left => self.out.effect(Effect::Left),
+            Output::Left => {
+                self.services.handle_left(now, &mut self.out);
+                self.out.effect(Effect::Left);
+            }
         }
     }
 

@@ -24,7 +24,7 @@ mod tests;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use api::NodeEvent;
+use api::{ErrorKind, NodeEvent};
 use bytes::Bytes;
 use ipc::message::{
     ClientId, CsError, Reply as AnyReply,
@@ -33,13 +33,14 @@ use ipc::message::{
 use protocol::{Instant, Member, NodeId, ring::RollCallPromise};
 use tracing::{debug, info, warn};
 use votes::{
-    Change, DiskId, Reason, Settings, VoteHistory, VoteReport,
+    Change, DiskId, Machine, Reason, Refusal, Settings, VoteHistory, VoteReport,
     lease::{self, LeaseEvent, MemberReport, ReceivedReport, RingWatch},
 };
 
 use self::{
     clients::VoteClients,
     device::QuorumDevice,
+    exchange::AbsentNodes,
     gate::ViewGate,
     message::{MessageError, SyncPart, VoteMessage},
     published::Published,
@@ -49,6 +50,7 @@ pub(crate) use self::{
     exchange::{VoteExchange, VoteOutcome},
     gate::{InstalledRing, inquiry},
 };
+use crate::cmap::Map;
 use crate::node::{
     effect::RecordId,
     outbox::{Outbox, RingNeed},
@@ -87,6 +89,35 @@ pub(crate) struct CountedSync {
     pub(crate) devices_due: Instant,
 }
 
+/// Why a change of votes is not sent.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ChangeError {
+    #[error("the membership is changing")]
+    Busy,
+    #[error("{0}")]
+    Refused(Refusal),
+}
+
+impl ChangeError {
+    pub(crate) fn code(&self) -> CsError {
+        match self {
+            Self::Busy => CsError::TryAgain,
+            Self::Refused(Refusal::UnknownNode(_)) => CsError::NameNotFound,
+            Self::Refused(_) => CsError::InvalidParam,
+        }
+    }
+}
+
+impl From<ChangeError> for api::Error {
+    fn from(error: ChangeError) -> Self {
+        let kind = match error {
+            ChangeError::Busy => ErrorKind::Busy,
+            ChangeError::Refused(_) => ErrorKind::Refused,
+        };
+        Self::new(kind, error.to_string())
+    }
+}
+
 /// Settings, the disk and time.
 impl Votequorum {
     /// The service of a node that is in no configuration yet. `None`: it has no quorum provider.
@@ -99,9 +130,12 @@ impl Votequorum {
         let quorum = settings.quorum.as_ref()?;
         let gate = ViewGate::new(this.node, quorum, absence_max);
         // The incarnation is random, so it can identify the record that it may have to begin.
-        let disk = DiskId(this.boot.0);
+        let machine = Machine {
+            disk: DiskId(this.boot.0),
+            address: settings.address_hash(),
+        };
         Some(Self {
-            votes: VoteExchange::new(settings, quorum, disk, gate.lease().length()),
+            votes: VoteExchange::new(settings, quorum, machine, gate.lease().length()),
             gate,
             device: QuorumDevice::new(this, quorum, &settings.arbiters),
             clients: VoteClients::default(),
@@ -440,10 +474,17 @@ impl Votequorum {
         change: &Change,
         out: &mut Outbox,
     ) -> Option<QuorumView> {
-        let before = self.votes.outcome();
-        if let Err(refusal) = self.votes.apply(sender, change, out) {
-            info!(node = %sender, %refusal, "change of votes refused");
-            return None;
+        let mut before = self.votes.outcome();
+        match self.votes.apply(sender, change, out) {
+            // Nodes that are off hold no leases.
+            Ok(AbsentNodes::Off) if self.gate.handle_leases_over() => {
+                before = VoteOutcome::Undecided;
+            }
+            Ok(_) => {}
+            Err(refusal) => {
+                info!(node = %sender, %refusal, "change of votes refused");
+                return None;
+            }
         }
         if *change == Change::Leaving {
             self.gate.holders_mut().depart(sender);
@@ -541,16 +582,20 @@ impl Votequorum {
         }
     }
 
-    /// Whether the arbiters report that another partition has their vote.
-    pub(crate) fn has_rival(&self, now: Instant) -> bool {
-        self.device
-            .arbiters()
-            .is_some_and(|arbiters| arbiters.have_rival(now))
-    }
-
-    /// Whether the members would accept a change of votes now.
-    pub(crate) fn check(&self, change: &Change) -> Result<(), CsError> {
-        self.votes.check(change, self.gate.route())
+    /// Whether an administrator's change of votes may be sent now, whichever tool asks for it.
+    pub(crate) fn check(&self, now: Instant, change: &Change) -> Result<(), ChangeError> {
+        if !self.gate.route().is_current() {
+            return Err(ChangeError::Busy);
+        }
+        let node = self.votes.node();
+        let has_rival = self.device.arbiters().is_some_and(|it| it.have_rival(now));
+        let refusal = match node.preview(change) {
+            Ok(after) if has_rival && after.is_forced_by(change, node.own()) => Refusal::Rival,
+            Ok(_) => return Ok(()),
+            Err(refusal) => refusal,
+        };
+        warn!(%refusal, "change of votes refused");
+        Err(ChangeError::Refused(refusal))
     }
 
     /// Sends a change of votes. The members check it when it is delivered.
@@ -558,10 +603,18 @@ impl Votequorum {
         self.gate.route().change(change, out);
     }
 
-    /// Sends a change of votes that a client asks for, unless the members would refuse it.
-    pub(crate) fn request_change(&self, change: Change, out: &mut Outbox) -> CsError {
-        if let Err(error) = self.check(&change) {
-            return error;
+    /// Sends a change of votes that a client asks for, unless it is refused.
+    fn request_change(
+        &self,
+        now: Instant,
+        change: Change,
+        map: &mut Map,
+        out: &mut Outbox,
+    ) -> CsError {
+        if let Err(error) = self.check(now, &change) {
+            // libvotequorum returns only a code.
+            self.published().write_refusal(&error.to_string(), map);
+            return error.code();
         }
         self.propose(change, out);
         CsError::Ok
@@ -582,12 +635,21 @@ impl Votequorum {
         self.propose(Change::Leaving, out);
     }
 
+    /// The node has left its ring. Stores which leases its next incarnation has to wait for.
+    pub(crate) fn handle_left(&mut self, now: Instant, out: &mut Outbox) {
+        // Before its first ring, this one knows no more than it has read.
+        if self.gate.route().ring().is_some() {
+            self.votes.close(self.gate.holders().remaining(now), out);
+        }
+    }
+
     /// Handles a client's request. A client that is not connected gets no reply.
     pub(crate) fn handle_request(
         &mut self,
         now: Instant,
         client: ClientId,
         request: Request,
+        map: &mut Map,
         out: &mut Outbox,
     ) {
         if !self.clients.contains(client) {
@@ -605,11 +667,11 @@ impl Votequorum {
                 Reply::GetInfo(info.ok_or(CsError::NotExist))
             }
             Request::SetExpected { expected_votes } => {
-                Reply::Status(self.request_change(Change::Expected(expected_votes), out))
+                Reply::Status(self.request_change(now, Change::Expected(expected_votes), map, out))
             }
             Request::SetVotes { nodeid, votes } => {
                 let node = if nodeid == 0 { node.own().node } else { nodeid };
-                Reply::Status(self.request_change(Change::Votes { node, votes }, out))
+                Reply::Status(self.request_change(now, Change::Votes { node, votes }, map, out))
             }
             Request::TrackStart { context, flags } => {
                 if flags.wants_current() {

@@ -135,10 +135,11 @@ enum Quorum {
     WhatIf(WhatIf),
     /// Continue without the absent nodes. Only safe if they are certainly powered off.
     ///
-    /// The members become the only voters at once, also across restarts. Nodes that return get
-    /// their votes back. If the absent nodes run or start out of reach of the members, both sides
-    /// can have quorum (split brain).
-    Force,
+    /// The members have quorum at once, as with `corosync-quorumtool -e`. Nodes that return get
+    /// their votes back. Force ends when all are back, with a reload, or when all members have
+    /// restarted. If the absent nodes run or start out of reach of the members, both sides can have
+    /// quorum (split brain).
+    Force(force::Options),
 }
 
 /// Exit status of a command that has printed its result.
@@ -227,7 +228,7 @@ fn run(options: &Options) -> Result<Exit, Failure> {
         Command::Config(config) => config::run(config, daemon, options.json),
         Command::Key(key) => key::run(key, daemon, options.json),
         Command::Status => status::run(daemon, options.json),
-        Command::Quorum(Quorum::Force) => force::run(daemon, options.json),
+        Command::Quorum(Quorum::Force(force)) => force::run(force, daemon, options.json),
         Command::Quorum(Quorum::Explain) => quorum::explain(daemon, options.json),
         Command::Quorum(Quorum::WhatIf(what_if)) => quorum::what_if(what_if, daemon, options.json),
     }

@@ -8,7 +8,7 @@
 //!
 //! So every ring that wins a replaced voter set contains a node that knows a successor, and has to
 //! win that, too. Files, reloads, restarts and last man standing only express a [`Wish`]. The only
-//! exception is [`Change::Force`]. The reasons are in
+//! exception is [`Force`]. The reasons are in
 //! `docs/decisions/0014-one-rule-for-changes.md`.
 //!
 //! [`VoteState`] is what the members of one configuration agree on, and the only writer of voter
@@ -18,8 +18,11 @@
 
 #![forbid(unsafe_code)]
 
+mod adjustment;
+pub mod advice;
 pub mod lease;
 mod node_votes;
+mod obstacle;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -29,12 +32,14 @@ mod vote_state;
 mod voter_set;
 mod wish;
 
+pub use adjustment::{Adjustment, Force};
 pub use node_votes::{ClusterId, NodeVotes, StoredVotes, VoteHistory};
+pub use obstacle::{Obstacle, Refusal};
 pub use settings::{
-    Caution, Contradiction, DeviceOptions, DeviceSettings, Options, Settings, Voter,
+    Caution, Contradiction, DeviceOptions, DeviceServer, DeviceSettings, Options, Settings, Voter,
 };
 pub use verdict::{Reason, Tally, Verdict, evaluate};
 pub use vote_report::{Device, KnownSets, VoteReport};
-pub use vote_state::{Change, Obstacle, Refusal, VoteState};
-pub use voter_set::{DiskId, Rules, Seat, TieBreaker, Version, VoterSet, VotesError};
+pub use vote_state::{Change, VoteState};
+pub use voter_set::{DiskId, Machine, Rules, Seat, TieBreaker, Version, VoterSet, VotesError};
 pub use wish::Wish;

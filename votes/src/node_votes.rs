@@ -1,12 +1,18 @@
 //! The state of votes that one node keeps from one configuration to the next, and across restarts.
 
-use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    sync::Arc,
+    time::Duration,
+};
 
 use protocol::mutant;
 
 use crate::{
-    Change, Device, DiskId, KnownSets, Obstacle, Refusal, Settings, Verdict, VoteReport, VoteState,
-    VoterSet, Wish, evaluate,
+    Change, Device, DiskId, Force, KnownSets, Machine, Obstacle, Refusal, Settings, Verdict,
+    VoteReport, VoteState, VoterSet, Wish, evaluate,
 };
 
 /// One node's state of votes.
@@ -20,6 +26,8 @@ use crate::{
 pub struct NodeVotes {
     settings: Settings,
     own: VoteReport,
+    /// The voter sets that are left when force ends. Without force, they are those of `own`.
+    durable: KnownSets,
     /// The last configuration for which [`assemble`](Self::assemble) was called.
     vote_state: Option<VoteState>,
     /// The highest number of expected votes so far.
@@ -57,17 +65,27 @@ pub struct StoredVotes {
     pub may_found: bool,
     /// The voter sets in force.
     pub known: KnownSets,
+    /// Those that count instead while a permanent force lasts.
+    pub forced: Option<KnownSets>,
     /// The highest number of expected votes ever.
     pub expected_max: u32,
     /// For how long other nodes may still rely on quorum in a configuration that ended with this
     /// node. Zero if that is not known.
     pub lease: Duration,
+    /// After an orderly stop, the only nodes that may rely on it. `None`: any node may. Whoever
+    /// reads the record must store `None` before the node starts, or else pass on `None`.
+    pub lease_holders: Option<BTreeSet<u32>>,
     /// The addresses of the voters, and of former ones that may hold a lease, by node and link. The
     /// node needs them if its file lacks a voter.
     pub addresses: BTreeMap<(u32, u8), SocketAddr>,
 }
 
 impl StoredVotes {
+    /// The voter sets that a node starts with.
+    pub fn counted(&self) -> &KnownSets {
+        self.forced.as_ref().unwrap_or(&self.known)
+    }
+
     /// The first record of a machine that is added to an existing cluster. It has no vote until
     /// that cluster gives it one.
     pub fn joining(cluster: ClusterId, disk: DiskId) -> Self {
@@ -76,8 +94,10 @@ impl StoredVotes {
             disk,
             may_found: false,
             known: KnownSets::default(),
+            forced: None,
             expected_max: 0,
             lease: Duration::ZERO,
+            lease_holders: None,
             addresses: BTreeMap::new(),
         }
     }
@@ -97,17 +117,18 @@ pub enum VoteHistory {
 
 impl NodeVotes {
     /// A node that starts. It has no quorum before it is assembled, not even in a cluster of one
-    /// node. `new_disk` must be unique; it is used if there is no record.
-    pub fn new(settings: Settings, history: VoteHistory, new_disk: DiskId) -> Self {
+    /// node. The disk id of `machine` must be unique; it is used if there is no record.
+    pub fn new(settings: Settings, history: VoteHistory, machine: Machine) -> Self {
         let is_joining = match &history {
             VoteHistory::Stored(votes) => !votes.may_found && votes.known == KnownSets::default(),
             VoteHistory::FirstStart | VoteHistory::Unreadable => false,
         };
-        let blank = StoredVotes::joining(ClusterId::default(), new_disk);
+        let blank = StoredVotes::joining(ClusterId::default(), machine.disk);
         let StoredVotes {
             disk,
             may_found,
             mut known,
+            forced,
             expected_max,
             ..
         } = match history {
@@ -126,21 +147,25 @@ impl NodeVotes {
         if mutant!(FileWinsAtStart) {
             known = KnownSets::default();
         }
+        let durable = known.clone();
+        let known = forced.unwrap_or(known);
         let own = VoteReport {
             node: settings.node,
-            disk,
+            machine: Machine { disk, ..machine },
             may_found,
             is_joining,
             is_waiting: wish.waits_for_all(&known),
             known,
             wish,
             is_overridden: false,
+            given_votes: None,
             quorate: false,
             leaving: false,
             device: Device::default(),
         };
         Self {
             settings,
+            durable,
             own,
             vote_state: None,
             expected_max,
@@ -189,6 +214,11 @@ impl NodeVotes {
             .unwrap_or(&self.own.wish.file)
     }
 
+    /// That voter set with the votes that count.
+    pub fn counted_set(&self) -> Cow<'_, VoterSet> {
+        self.own.known.counted(self.voter_set())
+    }
+
     /// The highest number of expected votes so far.
     pub fn expected_max(&self) -> u32 {
         self.expected_max
@@ -196,14 +226,16 @@ impl NodeVotes {
 
     /// The votes to write to stable storage.
     pub fn stored_votes(&self, cluster: ClusterId, lease: Duration) -> StoredVotes {
-        let VoteReport {
-            disk, may_found, ..
-        } = self.own;
+        let mut known = self.durable.clone();
+        known.is_remembered = false;
+        let is_permanent = self.own.known.force() == Some(Force::Permanent);
         StoredVotes {
             cluster,
-            disk,
-            may_found,
-            known: self.own.known.clone(),
+            disk: self.own.machine.disk,
+            may_found: self.own.may_found,
+            known,
+            forced: is_permanent.then(|| self.own.known.clone()),
+            lease_holders: None,
             expected_max: self.expected_max,
             lease,
             addresses: BTreeMap::new(),
@@ -233,12 +265,28 @@ impl NodeVotes {
         verdict
     }
 
-    /// Checks whether a change of this node would currently be accepted.
+    /// The votes as they would be after a change of this node.
     ///
     /// # Errors
     /// The reason why it would be refused.
-    pub fn check(&self, change: &Change) -> Result<(), Refusal> {
-        self.clone().apply(self.own.node, change).map(drop)
+    pub fn preview(&self, change: &Change) -> Result<Self, Refusal> {
+        let mut after = self.clone();
+        after.apply(self.own.node, change)?;
+        Ok(after)
+    }
+
+    /// Whether this change of an operator, which has led here from `before`, states that the absent
+    /// nodes are off.
+    pub fn is_forced_by(&self, change: &Change, before: &VoteReport) -> bool {
+        match change {
+            Change::CancelWaitForAll => before.is_waiting,
+            Change::Force(_) | Change::Expected(_) | Change::Votes { .. } => {
+                // A force that leaves no voter absent shows only in the version.
+                let forced = before.known.latest().map_or(0, |set| set.version.forced);
+                self.own.known.force().is_some() || self.voter_set().version.forced > forced
+            }
+            _ => false,
+        }
     }
 
     /// Applies a change of `sender` at its position in the total order, and computes the verdict
@@ -263,6 +311,25 @@ impl NodeVotes {
         self.own
             .set_wish(Wish::of(settings), &self.own.known.clone());
         Change::Wish(self.own.wish.clone())
+    }
+
+    /// Why a file with these settings would cost the vote of corosync-qdevice while quorum depends on
+    /// it. Such a change cannot wait like others, because the device reads the file by itself.
+    pub fn device_obstacle(&self, next: &Settings) -> Option<Obstacle> {
+        let state = self.vote_state.as_ref()?;
+        let server = self.settings.device?.server?;
+        let is_needed = state.verdict().is_quorate() && !state.tally().wins_without_device();
+        if !is_needed || self.own.known.force().is_some() {
+            return None;
+        }
+        let listed = next.voter_set.seats();
+        let present = listed
+            .iter()
+            .filter(|seat| state.member(seat.node).is_some());
+        let is_withdrawn = server.needs_half && 2 * present.count() < listed.len();
+        // The absent nodes would go on asking the old server.
+        let is_moved = next.device?.server? != server;
+        (is_withdrawn || is_moved).then_some(Obstacle::LosesDevice)
     }
 
     /// The other settings of that file apply.
@@ -295,9 +362,34 @@ impl NodeVotes {
             wish: self.own.wish.clone(),
             ..member.clone()
         };
-        let sets = self.own.known.decided.iter().chain(&self.own.known.pending);
-        self.expected_max = sets
-            .map(|set| set.expected())
+        if !is_only_forced(&self.own.known, &self.durable) {
+            self.durable = self.own.known.clone();
+        } else if !self.own.known.is_remembered {
+            self.own.known = KnownSets {
+                is_remembered: false,
+                ..self.durable.clone()
+            };
+        }
+        self.expected_max = self
+            .own
+            .known
+            .sets()
+            .map(|set| set.adjusted().expected())
             .fold(self.expected_max, u32::max);
     }
+}
+
+/// Whether `known` follows from `before` by a force that has changed nothing else. Nothing must be
+/// left of it then: long after its end, its version would outrank what the other nodes decide.
+fn is_only_forced(known: &KnownSets, before: &KnownSets) -> bool {
+    if mutant!(ForceSurvivesRestart) {
+        return false;
+    }
+    known.sets().all(|set| {
+        let follows = |old: &Arc<VoterSet>| {
+            old.version.forced < set.version.forced && old.listed().is_like(&set.listed())
+        };
+        let is_unfounded = before.latest().is_none() && set.version.forced > 0;
+        set.force().is_some() && (is_unfounded || before.sets().any(follows))
+    })
 }

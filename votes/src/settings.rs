@@ -59,6 +59,17 @@ pub struct DeviceOptions {
     pub master_wins: bool,
     /// See [`Rules::arbiters`].
     pub arbiters: u64,
+    /// `None` for arbiters.
+    pub server: Option<DeviceServer>,
+}
+
+/// What corosync-qdevice reads from the file about its server.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub struct DeviceServer {
+    /// A hash of the host, the port and the algorithm.
+    pub id: u64,
+    /// It votes only for partitions with at least half of the listed nodes (`ffsplit`).
+    pub needs_half: bool,
 }
 
 /// The checked settings of a node.
@@ -98,6 +109,8 @@ pub struct DeviceSettings {
     pub master_wins: bool,
     /// See [`Rules::arbiters`].
     pub arbiters: u64,
+    /// `None` for arbiters.
+    pub server: Option<DeviceServer>,
 }
 
 impl DeviceSettings {
@@ -290,7 +303,7 @@ impl Options {
         let seats = voters.iter().map(|&Voter { node, votes }| Seat {
             node,
             votes,
-            disk: None,
+            holder: None,
         });
         let voter_set = match VoterSet::new(seats.collect(), rules) {
             Ok(voter_set) => Arc::new(voter_set),
@@ -356,6 +369,7 @@ impl Options {
             sync_timeout: options.sync_timeout.unwrap_or(DeviceSettings::SYNC_TIMEOUT),
             master_wins: options.master_wins,
             arbiters: options.arbiters,
+            server: options.server,
         }
     }
 

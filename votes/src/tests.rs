@@ -39,7 +39,10 @@ fn node(options: &Options, node: u32) -> NodeVotes {
     NodeVotes::new(
         file(options, node),
         VoteHistory::FirstStart,
-        DiskId(node.into()),
+        Machine {
+            disk: DiskId(node.into()),
+            address: node,
+        },
     )
 }
 
@@ -49,7 +52,7 @@ fn restarted(node: &NodeVotes) -> NodeVotes {
     NodeVotes::new(
         node.settings().clone(),
         VoteHistory::Stored(record),
-        DiskId(0),
+        node.own().machine,
     )
 }
 
@@ -746,7 +749,7 @@ fn an_operator_changes_votes_within_limits_and_the_last_of_two_is_checked_again(
     nodes!(options => a b c);
     assemble(&mut [&mut a, &mut b, &mut c]);
     let change = Change::Expected(5);
-    assert_eq!(a.check(&change), Ok(()));
+    assert_eq!(a.preview(&change).map(drop), Ok(()));
     assert_eq!(
         apply(&mut [&mut a, &mut b, &mut c], 1, &change).map(|v| v.quorum),
         Ok(3)
@@ -763,9 +766,9 @@ fn an_operator_changes_votes_within_limits_and_the_last_of_two_is_checked_again(
         quorum: 4,
         total: 3,
     });
-    assert_eq!(a.check(&Change::Expected(6)), Err(refusal));
+    assert_eq!(a.preview(&Change::Expected(6)).map(drop), Err(refusal));
     assert_eq!(
-        a.check(&Change::Votes { node: 9, votes: 1 }),
+        a.preview(&Change::Votes { node: 9, votes: 1 }).map(drop),
         Err(Refusal::UnknownNode(9))
     );
     let verdict = apply(

@@ -1,6 +1,6 @@
 //! Computation of the verdict from the vote reports.
 
-use std::{fmt, sync::Arc};
+use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use protocol::mutant;
 
@@ -59,9 +59,12 @@ pub enum Reason {
     },
     /// No quorum: a node waits until all nodes are present at the same time (`wait_for_all`).
     WaitingForAll {
-        /// Number of votes that are not present, including the device's.
+        /// Number of votes of the nodes that are not present.
         missing: u32,
     },
+    /// No quorum: the members have enough of the listed votes, but absent nodes may still count by
+    /// an [`Adjustment`](crate::Adjustment) that gives them quorum.
+    AbsentMayWin,
     /// No quorum: there is no member whose votes are known.
     Nobody,
 }
@@ -83,7 +86,7 @@ impl Reason {
             Self::TwoNode => api::QuorumCause::TwoNode,
             Self::TieWon { .. } => api::QuorumCause::TieWon,
             Self::Master => api::QuorumCause::Device,
-            Self::TooFew { .. } => api::QuorumCause::VotesMissing,
+            Self::TooFew { .. } | Self::AbsentMayWin => api::QuorumCause::VotesMissing,
             Self::TieLost { .. } => api::QuorumCause::TieLost,
             Self::WaitingForAll { .. } => api::QuorumCause::WaitsForAll,
             Self::Nobody => api::QuorumCause::NoVotes,
@@ -130,6 +133,9 @@ impl fmt::Display for Reason {
             Self::WaitingForAll { missing } => {
                 write!(f, "waiting for all: {missing} votes have not been seen yet")
             }
+            Self::AbsentMayWin => {
+                f.write_str("absent nodes may still have quorum by votes that were set at run time")
+            }
             Self::Nobody => f.write_str("no member has reported its votes"),
         }
     }
@@ -148,6 +154,8 @@ pub struct Tally<'a> {
     members: Vec<&'a VoteReport>,
     /// Ascending.
     sets: Vec<Arc<VoterSet>>,
+    /// See [`KnownSets::is_remembered`].
+    is_remembered: bool,
 }
 
 /// What the quorum device adds to a partition.
@@ -182,7 +190,11 @@ impl<'a> Tally<'a> {
         sets.dedup();
         let mut members: Vec<_> = members.iter().collect();
         members.sort_by_key(|member| member.node);
-        Self { members, sets }
+        Self {
+            members,
+            sets,
+            is_remembered: known.is_remembered,
+        }
     }
 
     /// Some of the members, counted by the same voter sets.
@@ -196,6 +208,7 @@ impl<'a> Tally<'a> {
                 .filter(|member| is_kept(member))
                 .collect(),
             sets: self.sets.clone(),
+            is_remembered: self.is_remembered,
         }
     }
 
@@ -221,29 +234,78 @@ impl<'a> Tally<'a> {
 
     /// The verdict.
     pub fn verdict(&self) -> Verdict {
-        let cast = |set: &VoterSet, is_casting: &dyn Fn(&Device) -> bool| {
-            let devices = self.devices(set).filter(is_casting);
-            match devices.map(|device| device.master_wins).max() {
-                None => Cast::Nothing,
-                Some(false) => Cast::Votes,
-                Some(true) => Cast::Master,
-            }
-        };
-        // Each member needs a grant of its own from the arbiters. One that still waits for it would
-        // lose its lease.
-        let is_awaited = |device: Device| device.arbiters != 0 && device.alive && !device.polled;
-        let verdict = self.decide(&|set| {
-            let is_open = self.devices(set).any(is_awaited);
-            cast(set, &|device| device.alive && device.casts && !is_open)
-        });
+        let verdict = self.decide(&|set| self.cast(set));
         let device_decides = !verdict.is_quorate()
             && self
-                .decide(&|set| cast(set, &|device| device.registered))
+                .decide(&|set| self.cast_if(set, |device| device.registered))
                 .is_quorate();
         Verdict {
             device_decides,
             ..verdict
         }
+    }
+
+    /// What the device of `set` adds to the members now.
+    fn cast(&self, set: &VoterSet) -> Cast {
+        // Each member needs a grant of its own from the arbiters. One that still waits for it would
+        // lose its lease.
+        let is_awaited = |device: Device| device.arbiters != 0 && device.alive && !device.polled;
+        let is_open = self.devices(set).any(is_awaited);
+        self.cast_if(set, |device| device.alive && device.casts && !is_open)
+    }
+
+    fn cast_if(&self, set: &VoterSet, is_casting: impl Fn(&Device) -> bool) -> Cast {
+        let devices = self.devices(set).filter(is_casting);
+        match devices.map(|device| device.master_wins).max() {
+            None => Cast::Nothing,
+            Some(false) => Cast::Votes,
+            Some(true) => Cast::Master,
+        }
+    }
+
+    /// The votes that the device of `set` gives to the members.
+    pub(crate) fn device_votes(&self, set: &VoterSet) -> u32 {
+        match self.cast(set) {
+            Cast::Nothing => 0,
+            Cast::Votes | Cast::Master => set.rules().device_votes,
+        }
+    }
+
+    /// Whether the members have quorum if no device votes for them.
+    pub(crate) fn wins_without_device(&self) -> bool {
+        self.decide(&|_| Cast::Nothing).is_quorate()
+    }
+
+    /// Counts as corosync does, whatever the members have stored.
+    pub(crate) fn count_by_id(&self, set: &VoterSet) -> Verdict {
+        count(set, |seat| self.member(seat.node).is_some(), self.cast(set))
+    }
+
+    /// Whether the members have no quorum, although corosync would give it to them with `file`.
+    pub(crate) fn is_withheld(&self, file: &VoterSet) -> bool {
+        let waits = self.members.iter().any(|member| member.wish.wait_for_all);
+        let verdict = self.verdict();
+        // With `-v`, corosync expects more votes only when more are present.
+        let is_given_enough = self
+            .members
+            .iter()
+            .any(|member| member.given_votes.is_some())
+            && verdict.total > file.expected() / 2;
+        !verdict.is_quorate()
+            && (is_given_enough || self.count_by_id(file).is_quorate())
+            && (!waits || self.has_all(file))
+    }
+
+    /// Whether each node id of `set` is that of a member.
+    fn has_all(&self, set: &VoterSet) -> bool {
+        set.seats()
+            .iter()
+            .all(|seat| self.member(seat.node).is_some())
+    }
+
+    /// Whether all nodes of `set` are members, and so need no force.
+    pub(crate) fn is_complete(&self, set: &VoterSet) -> bool {
+        self.has_all(set) && self.count_by_id(set).is_quorate()
     }
 
     /// Whether the members have quorum if these arbiters vote for them: see
@@ -297,16 +359,16 @@ impl<'a> Tally<'a> {
             device_decides: false,
         };
         let verdict = worst.unwrap_or(nobody);
-        self.awaited_votes(cast).map_or(verdict, |missing| Verdict {
+        self.awaited_votes().map_or(verdict, |missing| Verdict {
             reason: Reason::WaitingForAll { missing },
             ..verdict
         })
     }
 
-    /// The votes of nodes and of the device that `wait_for_all` still waits for. Nodes that were
+    /// The votes of the nodes that `wait_for_all` still waits for. Nodes that were
     /// taken out of all files are not awaited, except with `two_node`, where nothing else keeps
     /// them from having quorum.
-    fn awaited_votes(&self, cast: &dyn Fn(&VoterSet) -> Cast) -> Option<u32> {
+    fn awaited_votes(&self) -> Option<u32> {
         let is_released = self
             .members
             .iter()
@@ -315,9 +377,16 @@ impl<'a> Tally<'a> {
             return None;
         }
         let missing = |set: &Arc<VoterSet>| {
-            set.expected()
-                - set.rules().extra_votes
-                - count(set, |seat| self.member(seat.node).is_some(), cast(set)).total
+            let adjusted = set.adjusted();
+            let counted: &VoterSet = if self.is_remembered { &adjusted } else { set };
+            let absent = self
+                .absent_from(set)
+                .into_iter()
+                .filter(|node| self.member(*node).is_none());
+            absent
+                .filter_map(|node| counted.seat(node))
+                .map(|seat| seat.votes)
+                .sum::<u32>()
         };
         let is_pair = self.sets.iter().any(|set| set.rules().two_node);
         let is_all_listed = !is_pair
@@ -332,98 +401,152 @@ impl<'a> Tally<'a> {
             .filter(|missing| *missing > 0 && !is_all_listed)
     }
 
-    fn count(&self, set: &VoterSet, cast: Cast) -> Verdict {
+    /// The verdict of one voter set on the members.
+    fn count(&self, set: &VoterSet, mut cast: Cast) -> Verdict {
         let is_whole = self.is_whole(set);
         // A node that has lost its state directory has only its file, which may be old. The device
         // would not notice that.
-        let is_unproven = set.version == Version::default() && !is_whole && self.others_win(set);
-        count(
-            set,
-            |seat| is_whole || self.holds(set, seat),
-            if is_unproven { Cast::Nothing } else { cast },
-        )
-    }
-
-    /// Whether the seats that the members do not hold could win `set`, with the quorum device.
-    fn others_win(&self, set: &VoterSet) -> bool {
-        // The device stores no voter set, so it would vote for the others as readily as for the
-        // members.
-        let mut cast = Cast::Master;
-        if mutant!(DeviceIsWitness) {
+        if set.version == Version::default() && !is_whole && self.others_win(set) {
             cast = Cast::Nothing;
         }
-        count(set, |seat| !self.holds(set, seat), cast).is_quorate()
+        let held = self.held(set);
+        let has = |seat: &Seat| is_whole || held.contains(&seat.node);
+        let by_files = || self.count_by_files(set, &has, cast);
+        if set.adjustment().is_some() && !self.is_remembered {
+            return by_files();
+        }
+        let verdict = count(&set.adjusted(), has, cast);
+        // An operator who has made quorum harder to get means it.
+        let is_meant = set.force().is_none() && self.members.iter().all(|it| it.is_overridden);
+        if verdict.is_quorate() || is_meant {
+            return verdict;
+        }
+        let by_files = by_files();
+        if by_files.is_quorate() {
+            by_files
+        } else {
+            verdict
+        }
     }
 
-    /// Whether a member has this seat of `set`: it is the node, with the state directory that the
-    /// seat was given to.
-    pub(crate) fn holds(&self, set: &VoterSet, seat: &Seat) -> bool {
-        let Some(member) = self.member(seat.node) else {
-            return false;
-        };
-        if mutant!(BlankDiskVotes) {
-            return true;
+    /// The verdict of corosync after a restart, unless the absent nodes could have quorum.
+    fn count_by_files(&self, set: &VoterSet, has: &dyn Fn(&Seat) -> bool, cast: Cast) -> Verdict {
+        let mut verdict = count_listed(set, has, cast);
+        for member in &self.members {
+            if !verdict.is_quorate() {
+                break;
+            }
+            verdict = count(
+                &member.wish.file,
+                |seat| self.member(seat.node).is_some(),
+                cast,
+            );
         }
-        let is_own = |seat: &Seat| seat.disk == Some(member.disk);
-        // A seat without a state directory belongs to the one that a ring with quorum has proposed
-        // for it.
-        let is_proposed = || {
-            self.sets
-                .iter()
-                .filter_map(|set| set.seat(seat.node))
-                .any(is_own)
+        verdict
+    }
+
+    /// Whether the machines that are absent could win `set`, with the quorum device.
+    fn others_win(&self, set: &VoterSet) -> bool {
+        let absent = self.absent_from(set);
+        could_win(set, &|seat| absent.binary_search(&seat.node).is_ok())
+    }
+
+    /// The seats of `set` whose holders may be running elsewhere, ascending. One does not if a
+    /// member with a new state directory has its address: that machine was reinstalled.
+    pub(crate) fn absent_from(&self, set: &VoterSet) -> Vec<u32> {
+        let held = self.held(set);
+        let new = self
+            .members
+            .iter()
+            .filter(|member| self.seat_of(set, member).is_none());
+        let addresses: BTreeSet<u32> = new.map(|member| member.machine.address).collect();
+        let is_reinstalled = |seat: &Seat| {
+            if mutant!(ReplacedMachineIsOff) {
+                return self.member(seat.node).is_some();
+            }
+            seat.holder
+                .is_some_and(|it| addresses.contains(&it.address))
         };
+        let absent = set
+            .seats()
+            .iter()
+            .filter(|seat| !held.contains(&seat.node) && !is_reinstalled(seat));
+        absent.map(|seat| seat.node).collect()
+    }
+
+    /// The seats of `set` that members hold.
+    fn held(&self, set: &VoterSet) -> BTreeSet<u32> {
+        self.members
+            .iter()
+            .filter_map(|member| self.seat_of(set, member))
+            .collect()
+    }
+
+    /// The seat of `set` that a member holds.
+    fn seat_of(&self, set: &VoterSet, member: &VoteReport) -> Option<u32> {
+        if mutant!(BlankDiskVotes) {
+            return Some(set.seat(member.node)?.node);
+        }
+        if let Some(seat) = member.seat_in(set) {
+            return Some(seat.node);
+        }
+        let vacant = set.seat(member.node).filter(|seat| seat.holder.is_none())?;
+        // A vacant seat belongs to the machine that a ring with quorum has proposed for it.
+        let is_proposed = self
+            .sets
+            .iter()
+            .filter_map(|set| member.seat_in(set))
+            .any(|seat| seat.node == vacant.node);
+        // Neither a file nor a blank node that was forced knows the holders.
         let is_founder = member.may_found && set.version == Version::default();
-        is_own(seat) || seat.disk.is_none() && (is_founder || is_proposed())
+        (is_proposed || is_founder || set.force().is_some()).then_some(vacant.node)
     }
 
     /// The members that have no vote in a voter set in force, although their own file gives them
     /// one.
     pub fn without_vote(&self) -> Vec<u32> {
-        let has_vote = |node| {
-            self.sets.iter().all(|set| {
-                set.seat(node)
-                    .is_some_and(|seat| self.is_whole(set) || self.holds(set, seat))
-            })
-        };
-        let listed = self
-            .members
-            .iter()
-            .filter_map(|member| member.wish.file.seat(member.node));
-        listed
-            .filter(|seat| seat.votes > 0 && !has_vote(seat.node))
-            .map(|seat| seat.node)
-            .collect()
+        let mut without_vote = BTreeSet::new();
+        for set in &self.sets {
+            let is_whole = self.is_whole(set);
+            for member in &self.members {
+                let has_seat = self.seat_of(set, member).is_some()
+                    || is_whole && set.seat(member.node).is_some();
+                let listed = member.wish.file.seat(member.node);
+                if !has_seat && listed.is_some_and(|seat| seat.votes > 0) {
+                    without_vote.insert(member.node);
+                }
+            }
+        }
+        without_vote.into_iter().collect()
     }
 
-    /// Whether those members count, too, that have a new state directory. All nodes of `set` must
-    /// be present. The old state directories may still be in use elsewhere, so they must be unable
-    /// to win. That is not required where it would protect nothing, because the new ones could
-    /// found a second cluster.
+    /// Whether all seats of `set` count, although members with new state directories have taken the
+    /// place of some holders.
     fn is_whole(&self, set: &VoterSet) -> bool {
-        let is_new = |node| set.seat(node).is_some_and(|seat| !self.holds(set, seat));
-        let is_founder = |seat: &Seat| {
-            is_new(seat.node)
-                && self
-                    .member(seat.node)
-                    .is_some_and(|member| member.may_found)
-        };
-        let could_found = || {
-            self.members
-                .iter()
-                .all(|member| count(&member.wish.file, is_founder, Cast::Nothing).is_quorate())
-        };
-        let mut nodes = set.seats().iter().map(|seat| seat.node);
-        let has_all = nodes.clone().all(|node| self.member(node).is_some());
-        if !has_all || !nodes.any(is_new) {
+        let held = self.held(set);
+        if held.len() == set.seats().len() || self.members.len() < set.seats().len() {
             return false;
         }
         if set.version == Version::default() {
             // A node that was added to a cluster knows that this is not its founding.
-            self.members.iter().all(|member| !member.is_joining)
-        } else {
-            !self.others_win(set) || could_found()
+            return self.has_all(set) && self.members.iter().all(|member| !member.is_joining);
         }
+        let is_held = |seat: &Seat| held.contains(&seat.node);
+        let is_first_visit = |node| {
+            self.member(node).is_some() && set.seat(node).is_some_and(|seat| seat.holder.is_none())
+        };
+        if !self.absent_from(set).into_iter().all(is_first_visit) {
+            // Machines that were replaced may still run, so they must be unable to win.
+            return self.has_all(set) && !could_win(set, &|seat| !is_held(seat));
+        }
+        // The lost state directories are gone, but may have handed quorum on to other nodes. They
+        // needed a witness among these for that, or else no file knows of such nodes.
+        could_win(set, &is_held)
+            || !could_win(set, &|seat| !is_held(seat))
+            || self
+                .members
+                .iter()
+                .all(|member| self.has_all(&member.wish.file))
     }
 
     /// Whether the members win `set` if the quorum device votes for them, and the other voters
@@ -444,11 +567,45 @@ impl<'a> Tally<'a> {
     /// device decides alone. Then every partition with quorum contains one of them, except with
     /// `two_node`.
     pub fn is_majority(&self) -> bool {
-        let has_half = |set: &VoterSet| self.count(set, Cast::Nothing).total > set.expected() / 2;
+        let has_half = |set: &VoterSet| self.count(set, Cast::Nothing).reason == Reason::Majority;
         self.sets
             .iter()
             .all(|set| !set.rules().master_wins && has_half(set))
     }
+}
+
+/// Whether a partition with these seats could win `set`, whatever its members remember.
+fn could_win(set: &VoterSet, has: &dyn Fn(&Seat) -> bool) -> bool {
+    // The device stores no voter set, so it would vote for the others as readily as for the members.
+    let mut cast = Cast::Master;
+    if mutant!(DeviceIsWitness) {
+        cast = Cast::Nothing;
+    }
+    count(&set.adjusted(), has, cast).is_quorate() || count_listed(set, has, cast).is_quorate()
+}
+
+/// The verdict by the listed votes of the seats and the device. Two partitions cannot both win by
+/// them, and one does only if the rest cannot win by the adjusted votes.
+fn count_listed(set: &VoterSet, has: &dyn Fn(&Seat) -> bool, cast: Cast) -> Verdict {
+    // With all seats here, the device has nobody else to vote for.
+    let cast = if set.seats().iter().all(has) {
+        Cast::Votes
+    } else {
+        cast
+    };
+    let mut verdict = count(&set.expecting(0), has, cast);
+    if mutant!(AdjustmentIgnored) {
+        return verdict;
+    }
+    let their_cast = if cast == Cast::Nothing {
+        Cast::Master
+    } else {
+        Cast::Nothing
+    };
+    if verdict.is_quorate() && count(&set.adjusted(), |seat| !has(seat), their_cast).is_quorate() {
+        verdict.reason = Reason::AbsentMayWin;
+    }
+    verdict
 }
 
 /// The verdict of one voter set on a partition with some of its seats.

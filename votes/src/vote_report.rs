@@ -1,10 +1,10 @@
 //! The vote report: each member's contribution to the verdict.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{DiskId, VoterSet, Wish};
+use crate::{Force, Machine, Seat, Version, VoterSet, Wish};
 
 /// One member's contribution to the verdict. The verdict depends on the members' vote reports and
 /// on nothing else.
@@ -12,8 +12,8 @@ use crate::{DiskId, VoterSet, Wish};
 pub struct VoteReport {
     /// The node's id.
     pub node: u32,
-    /// The id of its state directory.
-    pub disk: DiskId,
+    /// Its state directory and address.
+    pub machine: Machine,
     /// Whether it votes by its file while no member knows a voter set. A node does not if it was
     /// added to an existing cluster, or if its stored votes were damaged.
     pub may_found: bool,
@@ -26,6 +26,8 @@ pub struct VoteReport {
     pub wish: Wish,
     /// An operator has set votes since the node has read its file.
     pub is_overridden: bool,
+    /// The votes that an operator has given to this node since then.
+    pub given_votes: Option<u32>,
     /// Whether the node had quorum in its last configuration.
     pub quorate: bool,
     /// Whether the node waits for all nodes (`wait_for_all`): it has not had quorum since it
@@ -42,7 +44,22 @@ impl VoteReport {
     pub(crate) fn set_wish(&mut self, wish: Wish, known: &KnownSets) {
         self.is_waiting &= wish.waits_for_all(known);
         self.is_overridden = false;
+        self.given_votes = None;
         self.wish = wish;
+    }
+
+    /// The seat that `set` has given to this node's state directory. The node may have another id
+    /// or another address since. With both, it is a new node from the image of an old one.
+    pub(crate) fn seat_in<'a>(&self, set: &'a VoterSet) -> Option<&'a Seat> {
+        if set.version == Version::default() {
+            return None;
+        }
+        let by_id = set.seat(self.node);
+        let mut seats = by_id.into_iter().chain(set.seats());
+        let has_disk = |seat: &&Seat| seat.holder.is_some_and(|it| it.disk == self.machine.disk);
+        seats
+            .find(|seat| seat.holder == Some(self.machine))
+            .or(by_id.filter(has_disk))
     }
 }
 
@@ -54,6 +71,9 @@ pub struct KnownSets {
     pub decided: Option<Arc<VoterSet>>,
     /// Ascending. A node keeps at most [`Self::PENDING_MAX`].
     pub pending: Vec<Arc<VoterSet>>,
+    /// Whether their [adjustments](crate::Adjustment) give quorum. A restart forgets this, unless
+    /// force is permanent. The node learns it again from a member that has kept running.
+    pub is_remembered: bool,
 }
 
 impl KnownSets {
@@ -63,6 +83,34 @@ impl KnownSets {
     /// The number of the decided voter set; 0 without one.
     pub fn decided_number(&self) -> u64 {
         self.decided.as_ref().map_or(0, |set| set.version.number)
+    }
+
+    /// All voter sets, ascending.
+    pub fn sets(&self) -> impl DoubleEndedIterator<Item = &Arc<VoterSet>> {
+        self.decided.iter().chain(&self.pending)
+    }
+
+    /// The last proposal, or else the decided voter set.
+    pub fn latest(&self) -> Option<&Arc<VoterSet>> {
+        self.sets().next_back()
+    }
+
+    /// The force that is in effect.
+    pub fn force(&self) -> Option<Force> {
+        if self.is_remembered {
+            self.latest()?.force()
+        } else {
+            None
+        }
+    }
+
+    /// One of the voter sets, with the votes that count.
+    pub fn counted<'a>(&self, set: &'a VoterSet) -> Cow<'a, VoterSet> {
+        if self.is_remembered {
+            set.adjusted()
+        } else {
+            Cow::Borrowed(set)
+        }
     }
 
     /// What all of `parts` know together.
@@ -80,6 +128,7 @@ impl KnownSets {
                 .is_none_or(|decided| set.version > decided.version)
         };
         let mut proposals: Vec<_> = parts
+            .clone()
             .flat_map(|part| &part.pending)
             .filter(is_later)
             .cloned()
@@ -87,11 +136,16 @@ impl KnownSets {
         proposals.sort_unstable();
         let mut union = Self {
             decided,
-            pending: Vec::new(),
+            ..Self::default()
         };
         proposals
             .into_iter()
             .for_each(|proposal| union.add(proposal));
+        // The memory of an earlier adjustment must not revive a later one.
+        union.is_remembered = parts
+            .filter(|part| part.is_remembered)
+            .flat_map(Self::sets)
+            .any(|set| set.adjustment().is_some() && union.sets().any(|it| it == set));
         union
     }
 

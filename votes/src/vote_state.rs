@@ -7,7 +7,8 @@ use protocol::mutant;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Device, KnownSets, Rules, Tally, Verdict, Version, VoteReport, VoterSet, VotesError, Wish, wish,
+    Adjustment, Device, Force, KnownSets, Obstacle, Reason, Refusal, Tally, Verdict, Version,
+    VoteReport, VoterSet, Wish, wish,
 };
 
 /// A change of votes within a configuration. Changes are sent in the total order, so all members
@@ -22,113 +23,26 @@ pub enum Change {
     Stored(Arc<VoterSet>),
     /// The window of last man standing has ended.
     Shrink,
-    /// An operator sets the expected votes. Fewer than now mean that the absent nodes are off, as
-    /// with [`Self::Force`].
+    /// An operator sets the expected votes. This is [`Force::Temporary`] if they are fewer than the
+    /// listed ones, or if the rule does not allow it.
     Expected(u32),
-    /// An operator sets a node's votes. Without quorum this is [`Self::Force`], if the members have
-    /// a majority then.
+    /// An operator sets a node's votes. This is [`Force::Temporary`] if the rule does not allow it.
     Votes {
         /// The node whose votes are set.
         node: u32,
         /// The new number of votes.
         votes: u32,
     },
-    /// An operator states that the absent nodes are off. The members become the voter set at once,
-    /// without the rule. Nodes that return get their seats back by ordinary changes.
-    Force,
+    /// An operator expects only the votes of the members.
+    Force(Force),
+    /// An operator has reloaded the files. That ends a temporary force.
+    Reloaded,
+    /// An operator ends force of either kind.
+    UndoForce,
     /// An operator ends the wait for all nodes (`wait_for_all`).
     CancelWaitForAll,
     /// The sender leaves.
     Leaving,
-}
-
-/// Why a voter set is not in force yet.
-#[derive(Clone, Debug, Eq, Hash, PartialEq, thiserror::Error)]
-pub enum Obstacle {
-    /// Only a ring with quorum changes the voter set.
-    #[error("this partition has no quorum; start the missing nodes, or {FORCE}")]
-    NoQuorum,
-    /// No member has stored a voter set, so the quorum device counts only if the absent nodes could
-    /// not win with it.
-    #[error(
-        "these nodes have no stored votes, so the quorum device does not count yet; start the missing nodes, or {FORCE}"
-    )]
-    NotFounded,
-    /// The members would lose quorum.
-    #[error(
-        "it would end quorum: the members would have {total} of the {quorum} votes needed; \
-         start the missing nodes or the quorum device, or take the change back"
-    )]
-    LosesQuorum {
-        /// The votes that would be present.
-        total: u32,
-        /// The votes that quorum would require.
-        quorum: u32,
-    },
-    /// Voters that are absent, or have lost their state directory, could still win a voter set in
-    /// force.
-    #[error(
-        "{} could still get quorum from the quorum device with the old votes; start them with their former state \
-         directories, or {FORCE}",
-        list(.0)
-    )]
-    OthersCouldWin(Vec<u32>),
-    /// The file removes members, and less than half of the voters are present and stay.
-    #[error(
-        "it removes running nodes, but fewer than half of the voters are present and stay; start the missing nodes, or take the change back"
-    )]
-    TooFewStay,
-    /// Too few members have stored it.
-    #[error("it is not stored yet on {}; check the disk of the state directory there", list(.0))]
-    NotStored(Vec<u32>),
-    /// These members have other votes in their files than this node.
-    #[error("the votes or nodes in the file differ on {}; correct the files, and run `corosyncctl reload`", list(.0))]
-    FilesDiffer(Vec<u32>),
-    /// These nodes are listed, but have no seat. They get one when they are members.
-    #[error("no votes are counted or expected for {} before joining the ring", list(.0))]
-    NotJoined(Vec<u32>),
-    /// More than [`KnownSets::PENDING_MAX`] voter sets would be pending.
-    #[error(
-        "too many earlier changes are not stored; check the disks of the state directories, or {FORCE}"
-    )]
-    TooManyPending,
-    /// The wish is no valid voter set.
-    #[error("{0}")]
-    Votes(#[from] VotesError),
-}
-
-const FORCE: &str = "if they are certainly powered off, run `corosyncctl quorum force`";
-
-/// For example `node 2`, or `nodes 2, 3`.
-fn list(nodes: &[u32]) -> String {
-    let numbers: Vec<String> = nodes.iter().map(u32::to_string).collect();
-    format!(
-        "node{} {}",
-        if nodes.len() == 1 { "" } else { "s" },
-        numbers.join(", ")
-    )
-}
-
-/// Why a change was refused. The state is unchanged.
-#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-pub enum Refusal {
-    /// The expected votes would be fewer than the votes that are present.
-    #[error("expected votes ({expected}) cannot be lower than the {total} votes that are present")]
-    BelowTotal {
-        /// The requested value.
-        expected: u32,
-        /// The votes that are present.
-        total: u32,
-    },
-    /// The node has no seat in the voter set.
-    #[error("node {0} is not a voter")]
-    UnknownNode(u32),
-    /// The sender is not a member, or its votes are unknown.
-    #[error("node {0} is not a member")]
-    NotMember(u32),
-    /// The rule does not allow the voter set now.
-    #[error("{0}")]
-    Obstacle(#[from] Obstacle),
 }
 
 /// The votes of one configuration. All its members have the same value.
@@ -141,6 +55,8 @@ pub struct VoteState {
     /// The members that have stored the last pending voter set, if it was proposed in this
     /// configuration.
     witnesses: Option<BTreeSet<u32>>,
+    /// Force ends as soon as it has put the reloaded file into force.
+    is_force_ending: bool,
 }
 
 impl VoteState {
@@ -159,6 +75,7 @@ impl VoteState {
             known,
             verdict,
             witnesses: None,
+            is_force_ending: false,
         };
         state.recount();
         state
@@ -218,20 +135,33 @@ impl VoteState {
             && (others.sets().iter().all(|set| set.rules().two_node) || others.is_majority())
     }
 
-    /// Whether last man standing would take seats from absent nodes.
+    /// Whether last man standing would take votes from absent nodes.
     pub fn can_shrink(&self) -> bool {
         let is_absent = |set: &VoterSet| {
-            set.seats()
+            set.adjusted()
+                .seats()
                 .iter()
-                .any(|seat| self.member(seat.node).is_none())
+                .any(|seat| seat.votes > 0 && self.member(seat.node).is_none())
         };
         self.verdict.is_quorate() && self.latest().is_ok_and(|latest| is_absent(&latest))
     }
 
     /// Why the votes of `file` could not be proposed now, if all members had it.
-    pub fn obstacle(&self, file: &VoterSet) -> Option<Obstacle> {
-        self.wanted(file)
-            .and_then(|wanted| self.check(wanted))
+    pub fn obstacle(&self, file: &Arc<VoterSet>) -> Option<Obstacle> {
+        let mut reloaded = self.clone();
+        for member in &mut reloaded.members {
+            let file = Arc::clone(file);
+            member.set_wish(
+                Wish {
+                    file,
+                    ..member.wish
+                },
+                &self.known,
+            );
+        }
+        reloaded
+            .wanted(file)
+            .and_then(|wanted| reloaded.check(wanted))
             .err()
     }
 
@@ -248,10 +178,23 @@ impl VoteState {
                 .collect()
         };
         if matches!(tally.sets(), [only] if **only == *file) {
-            return (!self.verdict.is_quorate() && file.rules().device_votes > 0)
-                .then_some(Obstacle::NotFounded);
+            if !self.verdict.is_quorate() && file.rules().device_votes > 0 {
+                return Some(Obstacle::NotFounded);
+            }
+            return tally.is_withheld(file).then_some(Obstacle::NoQuorum);
+        }
+        if tally.is_withheld(file) {
+            return Some(Obstacle::NoQuorum);
         }
         let wanted = self.wanted(file);
+        // After a force has ended, missing votes are all that there is to say.
+        if !self.verdict.is_quorate()
+            && wanted
+                .as_ref()
+                .is_ok_and(|it| latest.adjustment().is_some() && it.is_like(&latest.listed()))
+        {
+            return None;
+        }
         let is_latest = wanted.as_ref().is_ok_and(|wanted| wanted.is_like(&latest));
         match (
             wanted.and_then(|wanted| self.check(wanted)),
@@ -292,24 +235,12 @@ impl VoteState {
                 .iter_mut()
                 .for_each(|member| member.is_waiting = false),
             Change::Stored(proposal) => self.on_stored(sender, proposal),
-            Change::Shrink => {
-                let latest = self.latest()?;
-                self.propose(
-                    wish::of_members(&self.tally(), &latest, latest.rules().clone())
-                        .map_err(Obstacle::Votes)?,
-                )?;
-            }
-            Change::Force => self.force(self.members_of(&*self.latest()?)?),
+            Change::Shrink => self.shrink()?,
+            Change::Force(force) => self.impose(self.without_absent(*force, 1)?)?,
             Change::Expected(expected) => self.set_expected(*expected)?,
             Change::Votes { node, votes } => self.set_votes(*node, *votes)?,
-        }
-        if matches!(
-            change,
-            Change::Expected(_) | Change::Votes { .. } | Change::Force
-        ) {
-            self.members
-                .iter_mut()
-                .for_each(|member| member.is_overridden = *change != Change::Force);
+            Change::Reloaded => self.is_force_ending = self.known.force() == Some(Force::Temporary),
+            Change::UndoForce => self.end_force(),
         }
         self.recount();
         Ok(self.verdict)
@@ -322,7 +253,11 @@ impl VoteState {
         if wish::overrules(&tally, &latest, file) {
             return Err(Obstacle::TooFewStay);
         }
-        Ok(wish::of_file(&tally, &latest, file)?)
+        Ok(wish::adjusted(
+            &tally,
+            wish::of_file(&tally, &latest, file)?,
+            self.adjustment(),
+        )?)
     }
 
     /// The first half of the rule. Returns the voter sets that would be in force with `next` as a
@@ -341,6 +276,7 @@ impl VoteState {
             ..latest.version
         };
         let mut known = self.known.clone();
+        known.is_remembered |= next.adjustment().is_some();
         known.add(Arc::new(next));
         let tally = Tally::new(&self.members, &known);
         let mut verdict = tally.verdict();
@@ -352,10 +288,7 @@ impl VoteState {
             return Err(Obstacle::LosesQuorum { total, quorum });
         }
         if let Some(old) = undominated(&tally) {
-            let others = old.seats().iter().filter(|seat| !tally.holds(old, seat));
-            return Err(Obstacle::OthersCouldWin(
-                others.map(|seat| seat.node).collect(),
-            ));
+            return Err(Obstacle::OthersCouldWin(tally.absent_from(old)));
         }
         if known.pending.len() > KnownSets::PENDING_MAX {
             Err(Obstacle::TooManyPending)
@@ -398,89 +331,24 @@ impl VoteState {
             forced: forced.saturating_add(1),
             number: number.saturating_add(1),
         };
-        self.members
-            .iter_mut()
-            .for_each(|member| member.is_waiting = false);
+        self.known.is_remembered = true;
         self.decide(Arc::new(next));
     }
 
     /// The only place where voters or rules are replaced.
     fn decide(&mut self, next: Arc<VoterSet>) {
         self.known = KnownSets {
+            is_remembered: self.known.is_remembered && next.adjustment().is_some(),
             decided: Some(next),
             pending: Vec::new(),
         };
         self.witnesses = None;
     }
 
-    /// The members with the votes that they have in `set`, independent of absent nodes and of the
-    /// device.
-    fn members_of(&self, set: &VoterSet) -> Result<VoterSet, Obstacle> {
-        let rules = Rules {
-            extra_votes: 0,
-            device_votes: 0,
-            master_wins: false,
-            ..set.rules().clone()
-        };
-        Ok(wish::of_members(&self.tally(), set, rules)?)
-    }
-
-    fn set_expected(&mut self, expected: u32) -> Result<(), Refusal> {
-        let latest = self.latest()?;
-        let all = latest.expecting(expected);
-        if expected >= latest.expected() || self.verdict.is_quorate() && all.expected() == expected
-        {
-            return Ok(self.propose(all)?);
-        }
-        let next = self.members_of(&latest)?.expecting(expected);
-        let total = next.total();
-        let quorum = expected / 2 + 1;
-        if expected < total.max(self.verdict.total) {
-            return Err(Refusal::BelowTotal {
-                expected,
-                total: total.max(self.verdict.total),
-            });
-        }
-        if total < quorum {
-            return Err(Obstacle::LosesQuorum { total, quorum }.into());
-        }
-        if self.propose(next.clone()).is_err() {
-            self.force(next);
-        }
-        Ok(())
-    }
-
-    fn set_votes(&mut self, node: u32, votes: u32) -> Result<(), Refusal> {
-        let latest = self.latest()?;
-        let mut seats = latest.seats().to_vec();
-        seats
-            .iter_mut()
-            .find(|seat| seat.node == node)
-            .ok_or(Refusal::UnknownNode(node))?
-            .votes = votes;
-        let next = VoterSet::new(seats, latest.rules().clone())
-            .map_err(Obstacle::Votes)?
-            .expecting(latest.expected());
-        if self.verdict.is_quorate() {
-            return Ok(self.propose(next)?);
-        }
-        let members = self.members_of(&next)?;
-        let quorum = next.expected() / 2 + 1;
-        if members.total() < quorum {
-            return Err(Obstacle::LosesQuorum {
-                total: members.total(),
-                quorum,
-            }
-            .into());
-        }
-        self.force(members);
-        Ok(())
-    }
-
     /// The voter set from which the next one is derived.
     fn latest(&self) -> Result<Arc<VoterSet>, Obstacle> {
-        let known = self.known.pending.last().or(self.known.decided.as_ref());
-        known
+        self.known
+            .latest()
             .or(self.members.iter().map(|member| &member.wish.file).max())
             .cloned()
             .ok_or(Obstacle::NoQuorum)
@@ -501,28 +369,180 @@ impl VoteState {
             return;
         };
         let tally = self.tally();
-        let of_file = wish::agreed_file(&tally, &latest)
-            .and_then(|file| wish::of_file(&tally, &latest, file).ok());
+        let adjusted = |set| wish::adjusted(&tally, set, self.adjustment());
+        let file = wish::agreed_file(&tally, &latest);
+        let has_one_file = file.is_some();
+        let of_file =
+            file.and_then(|file| wish::of_file(&tally, &latest, file).and_then(adjusted).ok());
         if mutant!(ChangeWithoutQuorum)
             && let Some(next) = of_file.clone().filter(|next| !next.is_like(&latest))
         {
             return self.force(next);
         }
-        if !quorate {
-            return;
-        }
         // A cluster is founded only on a file that its members agree on.
         let unchanged = if latest.version == Version::default() {
             None
         } else {
-            wish::unchanged(&tally, &latest).ok()
+            wish::unchanged(&tally, &latest).and_then(adjusted).ok()
         };
-        if of_file
-            .into_iter()
-            .chain(unchanged)
-            .any(|next| self.propose(next).is_ok())
+        if quorate
+            && of_file
+                .into_iter()
+                .chain(unchanged)
+                .any(|next| self.propose(next).is_ok())
         {
             self.verdict = self.tally().verdict();
+        }
+        // `pvecm delnode` forces quorum, removes the dead nodes from the file, and reloads.
+        if self.is_force_ending && has_one_file && self.proposal().is_none() {
+            self.end_force();
+            self.recount();
+        }
+    }
+}
+
+/// Votes that are set at run time. `-e`, `-v` and force all end in [`Self::impose`].
+impl VoteState {
+    /// The adjustment that the members remember.
+    fn adjustment(&self) -> Adjustment {
+        match self.known.latest().and_then(|set| set.adjustment()) {
+            Some(adjustment) if self.known.is_remembered => adjustment.clone(),
+            _ => Adjustment::default(),
+        }
+    }
+
+    fn shrink(&mut self) -> Result<(), Obstacle> {
+        let tally = self.tally();
+        let listed = wish::unchanged(&tally, &*self.latest()?)?;
+        let adjustment = Adjustment {
+            force: self.known.force(),
+            expected: 0,
+            votes: wish::no_votes_for_absent(&tally, &listed),
+        };
+        self.propose(wish::adjusted(&tally, listed, adjustment)?)
+    }
+
+    fn set_expected(&mut self, expected: u32) -> Result<(), Refusal> {
+        let total = self.expected_min()?;
+        if expected < total {
+            return Err(Refusal::BelowTotal { expected, total });
+        }
+        let all = self.asked_for(Adjustment {
+            expected,
+            ..Adjustment::default()
+        })?;
+        if expected
+            < all
+                .adjusted()
+                .expected()
+                .max(self.latest()?.expecting(0).expected())
+        {
+            return Ok(self.impose(self.without_absent(Force::Temporary, expected)?)?);
+        }
+        let tally = self.tally();
+        let waits =
+            matches!(self.verdict.reason, Reason::WaitingForAll { .. }) && !tally.is_complete(&all);
+        let stays_short =
+            !self.verdict.is_quorate() && !tally.count_by_id(&all.adjusted()).is_quorate();
+        if waits || stays_short {
+            // corosync accepts this, and has no quorum either.
+            return Ok(());
+        }
+        Ok(self.impose(all)?)
+    }
+
+    fn set_votes(&mut self, node: u32, votes: u32) -> Result<(), Refusal> {
+        let latest = self.latest()?;
+        let mut adjustment = self.adjustment();
+        let expected = self.known.counted(&latest).expected();
+        adjustment.expected = expected;
+        adjustment.votes.insert(node, votes);
+        let mut after = self.clone();
+        match after.members.iter_mut().find(|member| member.node == node) {
+            Some(member) => member.given_votes = Some(votes),
+            None if latest.seat(node).is_some() => {}
+            None => return Err(Refusal::UnknownNode(node)),
+        }
+        let next = if self.verdict.is_quorate() {
+            after.asked_for(adjustment)?
+        } else {
+            after.without_absent(Force::Temporary, expected)?
+        };
+        after.impose(next)?;
+        *self = after;
+        Ok(())
+    }
+
+    /// The lowest expected votes that an operator can set. They always give quorum.
+    pub(crate) fn expected_min(&self) -> Result<u32, Obstacle> {
+        let set = self.without_absent(Force::Temporary, 1)?;
+        Ok(set.adjusted().total() + self.tally().device_votes(&set))
+    }
+
+    /// The voter set in which the absent nodes have no votes.
+    fn without_absent(&self, force: Force, expected: u32) -> Result<VoterSet, Obstacle> {
+        self.asked_for(Adjustment {
+            force: self.known.force().max(Some(force)),
+            expected,
+            votes: wish::no_votes_for_absent(&self.tally(), &*self.latest()?),
+        })
+    }
+
+    /// The voter set that an operator means: that of the file, with a seat for each member.
+    fn asked_for(&self, adjustment: Adjustment) -> Result<VoterSet, Obstacle> {
+        let mut members = self.members.clone();
+        members.iter_mut().for_each(|it| it.is_overridden = true);
+        let tally = Tally::new(&members, &self.known);
+        let adjusted = |set| wish::adjusted(&tally, set, adjustment.clone());
+        let seated = adjusted(wish::with_all_members(&tally, &*self.latest()?)?)?;
+        match wish::agreed_file(&tally, &seated) {
+            Some(file) => Ok(adjusted(wish::of_file(&tally, &seated, file)?)?),
+            None => Ok(seated),
+        }
+    }
+
+    /// Puts an operator's voter set into force: by the rule if it allows that, or else without.
+    fn impose(&mut self, mut next: VoterSet) -> Result<(), Obstacle> {
+        let verdict = self.tally().count_by_id(&next.adjusted());
+        if !verdict.is_quorate() {
+            let Verdict { total, quorum, .. } = verdict;
+            return Err(Obstacle::LosesQuorum { total, quorum });
+        }
+        let proposed = if self.verdict.is_quorate() {
+            self.propose(next.clone())
+        } else {
+            Err(Obstacle::NoQuorum)
+        };
+        match proposed {
+            Ok(()) => self.known.is_remembered |= next.adjustment().is_some(),
+            // Only full disks are in the way, and nobody has said that any node is off.
+            Err(obstacle @ Obstacle::TooManyPending)
+                if next.force().is_none() && next.adjustment().is_some() =>
+            {
+                return Err(obstacle);
+            }
+            Err(_) => {
+                if !self.tally().is_complete(&next) {
+                    let mut adjustment = next.adjustment().cloned().unwrap_or_default();
+                    adjustment.force.get_or_insert(Force::Temporary);
+                    next = next.with_adjustment(adjustment)?;
+                }
+                self.force(next);
+            }
+        }
+        self.is_force_ending = false;
+        self.members
+            .iter_mut()
+            .for_each(|it| it.is_overridden = true);
+        Ok(())
+    }
+
+    /// The members forget a force, as if they had restarted.
+    fn end_force(&mut self) {
+        self.is_force_ending = false;
+        if self.known.force().is_some() {
+            self.known.is_remembered = false;
+            self.members.iter_mut().for_each(|it| it.given_votes = None);
         }
     }
 }
@@ -553,7 +573,7 @@ fn reaffirmed(members: &[VoteReport], known: &KnownSets) -> Option<KnownSets> {
         .is_majority();
     is_majority.then(|| KnownSets {
         decided: Some(Arc::new(own)),
-        pending: Vec::new(),
+        ..theirs
     })
 }
 

@@ -1,21 +1,33 @@
 //! The voter set, and its text form for the state directory, for other nodes and for tools:
 //!
 //! ```text
-//! version=0.3 expected=4 device=1 1:1:5f3a09c1d2e4b677 2:1:0c11aa904be27d35 3:1
+//! version=0.3 expected=4 device=1 1:1:5f3a09c1d2e4b677:7e01a3c4 2:1:0c11aa904be27d35:19b2 3:1
 //! ```
 //!
-//! A seat is the node, its votes and the id of its state directory. The other words are
-//! `master_wins=1`, `two_node=1`, `arbiters=` with their id, and `tie_breaker=` with `lowest`,
-//! `highest` or a list of nodes. Unknown words with `=` are ignored.
+//! A seat is the node, its votes and its [`Machine`]. The other words are `master_wins=1`,
+//! `two_node=1`, `arbiters=` with their id, `adjusted=` with an [`Adjustment`], and `tie_breaker=`
+//! with `lowest`, `highest` or a list of nodes. Unknown words with `=` are ignored.
 
-use std::{fmt, str::FromStr, sync::Arc};
+use std::{borrow::Cow, fmt, str::FromStr, sync::Arc};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+
+use crate::{Adjustment, Force};
 
 /// Identifies the content of a state directory. A node that loses its stored votes gets a new id,
 /// because it no longer knows the voter sets that it has witnessed.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Deserialize, Serialize)]
 pub struct DiskId(pub u64);
+
+/// What holds a seat. A node id would not do: tools number the nodes anew when they add or remove
+/// one.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Deserialize, Serialize)]
+pub struct Machine {
+    /// Its state directory.
+    pub disk: DiskId,
+    /// A hash of its first address. Two running machines never have the same one.
+    pub address: u32,
+}
 
 /// A node's place in a voter set.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -24,9 +36,9 @@ pub struct Seat {
     pub node: u32,
     /// Its votes; may be 0.
     pub votes: u32,
-    /// The state directory with which the node has these votes. `None` in a configuration file, and
-    /// for a node that has been absent since the cluster was founded.
-    pub disk: Option<DiskId>,
+    /// The machine that has these votes. `None` in a configuration file, and for a node that has
+    /// been absent since the cluster was founded.
+    pub holder: Option<Machine>,
 }
 
 /// The order of voter sets. That of a configuration file has the default, which is the lowest.
@@ -77,6 +89,7 @@ pub struct VoterSet {
     pub version: Version,
     seats: Vec<Seat>,
     rules: Rules,
+    adjustment: Option<Adjustment>,
 }
 
 /// Why a voter set is invalid.
@@ -107,7 +120,7 @@ impl VoterSet {
     pub const VOTERS_MAX: usize = 1_024;
 
     /// Maximum length of the text form in bytes.
-    pub const TEXT_BYTES_MAX: usize = 192 + (39 + 11) * Self::VOTERS_MAX;
+    pub const TEXT_BYTES_MAX: usize = 224 + (48 + 11 + 22) * Self::VOTERS_MAX;
 
     /// A voter set with the default version.
     ///
@@ -145,7 +158,68 @@ impl VoterSet {
             version: Version::default(),
             seats,
             rules,
+            adjustment: None,
         })
+    }
+
+    /// The same seats and rules with this adjustment, as far as it makes a difference.
+    ///
+    /// # Errors
+    /// If the votes would exceed their limit, or no node would have one.
+    pub fn with_adjustment(mut self, mut adjustment: Adjustment) -> Result<Self, VotesError> {
+        adjustment
+            .votes
+            .retain(|node, votes| self.seat(*node).is_some_and(|seat| seat.votes != *votes));
+        let adjusted = self.apply(&adjustment)?;
+        let is_void = adjustment == Adjustment::default()
+            || adjustment.force.is_none() && adjusted.is_like(&self.listed());
+        self.adjustment = if is_void { None } else { Some(adjustment) };
+        Ok(self)
+    }
+
+    /// The votes that were set at run time. The other methods report the listed ones.
+    pub fn adjustment(&self) -> Option<&Adjustment> {
+        self.adjustment.as_ref()
+    }
+
+    /// The force in that adjustment.
+    pub fn force(&self) -> Option<Force> {
+        self.adjustment()?.force
+    }
+
+    /// The same voter set without its adjustment.
+    #[must_use]
+    pub fn listed(&self) -> Self {
+        Self {
+            adjustment: None,
+            ..self.clone()
+        }
+    }
+
+    /// The voter set that has the adjusted votes in place of the listed ones.
+    pub fn adjusted(&self) -> Cow<'_, Self> {
+        match &self.adjustment {
+            Some(adjustment) => {
+                Cow::Owned(self.apply(adjustment).expect("checked when it was set"))
+            }
+            None => Cow::Borrowed(self),
+        }
+    }
+
+    fn apply(&self, adjustment: &Adjustment) -> Result<Self, VotesError> {
+        let mut seats = self.seats.clone();
+        for seat in &mut seats {
+            seat.votes = *adjustment.votes.get(&seat.node).unwrap_or(&seat.votes);
+        }
+        let mut set = Self::new(seats, self.rules.clone())?;
+        set.version = self.version;
+        // The nodes that are left outweigh the device, which may be gone as well, unless the
+        // operator expects its votes. It gets them back as the nodes return.
+        let expected_of_device = adjustment.expected.saturating_sub(set.total());
+        let device_votes_max = expected_of_device.max(set.total() - 1);
+        set.rules.device_votes = set.rules.device_votes.min(device_votes_max);
+        set.rules.master_wins &= set.rules.device_votes > 0;
+        Ok(set.expecting(adjustment.expected))
     }
 
     /// The same voter set with `expected` expected votes, but at least those of the seats and the
@@ -213,7 +287,9 @@ impl VoterSet {
 
     /// Whether both are equal except for their versions.
     pub fn is_like(&self, other: &Self) -> bool {
-        self.seats == other.seats && self.rules == other.rules
+        self.seats == other.seats
+            && self.rules == other.rules
+            && self.adjustment == other.adjustment
     }
 }
 
@@ -261,12 +337,16 @@ impl fmt::Display for VoterSet {
                 )?;
             }
         }
-        self.seats
-            .iter()
-            .try_for_each(|Seat { node, votes, disk }| match disk {
-                Some(DiskId(disk)) => write!(f, " {node}:{votes}:{disk:016x}"),
-                None => write!(f, " {node}:{votes}"),
-            })
+        if let Some(adjustment) = &self.adjustment {
+            write!(f, " adjusted={adjustment}")?;
+        }
+        for seat in &self.seats {
+            write!(f, " {}:{}", seat.node, seat.votes)?;
+            if let Some(Machine { disk, address }) = seat.holder {
+                write!(f, ":{:016x}:{address:x}", disk.0)?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -291,19 +371,18 @@ impl FromStr for VoterSet {
     type Err = VotesError;
 
     fn from_str(text: &str) -> Result<Self, VotesError> {
-        fn number<T: FromStr>(text: &str) -> Result<T, VotesError> {
-            text.parse().map_err(|_| VotesError::Malformed)
-        }
         let mut seats = Vec::new();
         let mut rules = Rules::default();
         let mut version = None;
         let mut expected = 0;
+        let mut adjustment = Adjustment::default();
         for word in text.split(' ') {
             match word.split_once('=') {
                 Some(("version", value)) => version = value.split_once('.'),
-                Some(("expected", value)) => expected = number(value)?,
-                Some(("device", value)) => rules.device_votes = number(value)?,
-                Some(("arbiters", value)) => rules.arbiters = number(value)?,
+                Some(("expected", value)) => expected = parse(value)?,
+                Some(("adjusted", value)) => adjustment = parse(value)?,
+                Some(("device", value)) => rules.device_votes = parse(value)?,
+                Some(("arbiters", value)) => rules.arbiters = parse(value)?,
                 Some(("master_wins", value)) => rules.master_wins = value == "1",
                 Some(("two_node", value)) => rules.two_node = value == "1",
                 Some(("tie_breaker", "lowest")) => rules.tie_breaker = Some(TieBreaker::Lowest),
@@ -311,35 +390,44 @@ impl FromStr for VoterSet {
                 Some(("tie_breaker", list)) => {
                     let nodes = list
                         .split_terminator(',')
-                        .map(number)
+                        .map(parse)
                         .collect::<Result<_, _>>()?;
                     rules.tie_breaker = Some(TieBreaker::List(nodes));
                 }
                 Some(_) => {}
-                None => {
-                    let mut parts = word.splitn(3, ':');
-                    let node = number(parts.next().unwrap_or(""))?;
-                    let votes = number(parts.next().unwrap_or(""))?;
-                    let disk = parts
-                        .next()
-                        .map(|disk| u64::from_str_radix(disk, 16).map(DiskId))
-                        .transpose();
-                    seats.push(Seat {
-                        node,
-                        votes,
-                        disk: disk.map_err(|_| VotesError::Malformed)?,
-                    });
-                }
+                None => seats.push(parse_seat(word).ok_or(VotesError::Malformed)?),
             }
         }
         let (forced, count) = version.ok_or(VotesError::Malformed)?;
         let version = Version {
-            forced: number(forced)?,
-            number: number(count)?,
+            forced: parse(forced)?,
+            number: parse(count)?,
         };
         Ok(Self {
             version,
-            ..Self::new(seats, rules)?.expecting(expected)
+            ..Self::new(seats, rules)?
+                .expecting(expected)
+                .with_adjustment(adjustment)?
         })
     }
+}
+
+fn parse_seat(word: &str) -> Option<Seat> {
+    let mut parts = word.split(':');
+    let mut seat = Seat {
+        node: parts.next()?.parse().ok()?,
+        votes: parts.next()?.parse().ok()?,
+        holder: None,
+    };
+    if let Some(disk) = parts.next() {
+        seat.holder = Some(Machine {
+            disk: DiskId(u64::from_str_radix(disk, 16).ok()?),
+            address: u32::from_str_radix(parts.next().unwrap_or("0"), 16).ok()?,
+        });
+    }
+    Some(seat)
+}
+
+fn parse<T: FromStr>(text: &str) -> Result<T, VotesError> {
+    text.parse().map_err(|_| VotesError::Malformed)
 }

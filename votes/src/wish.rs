@@ -1,11 +1,13 @@
 //! Wishes: which voter set the members would like to have. Nothing here can cause split brain,
 //! because [`VoteState`](crate::VoteState) applies the same rule to every wish.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{KnownSets, Rules, Seat, Settings, Tally, VoteReport, VoterSet, VotesError};
+use crate::{
+    Adjustment, KnownSets, Rules, Seat, Settings, Tally, VoteReport, VoterSet, VotesError,
+};
 
 /// What a node's configuration file asks for.
 #[derive(Clone, Debug, Eq, Hash, PartialEq, Deserialize, Serialize)]
@@ -14,7 +16,7 @@ pub struct Wish {
     pub file: Arc<VoterSet>,
     /// Whether the node waits for all nodes whenever it starts or has lost quorum (`wait_for_all`).
     pub wait_for_all: bool,
-    /// With downscaling, the node gives up its seat when it leaves, unless fewer votes than these
+    /// With downscaling, the node gives up its votes when it leaves, unless fewer votes than these
     /// would be expected then.
     pub downscale_floor: Option<u32>,
 }
@@ -65,18 +67,21 @@ pub(crate) fn agreed_file<'a>(tally: &Tally<'a>, latest: &VoterSet) -> Option<&'
 /// Whether `file` takes seats from members, although those that stay are less than half of all
 /// voters, by votes and by number. One stray file must not do that.
 pub(crate) fn overrules(tally: &Tally<'_>, latest: &VoterSet, file: &VoterSet) -> bool {
-    let present = latest
+    let latest = latest.adjusted();
+    let is_present = |seat: &&Seat| tally.member(seat.node).is_some();
+    let voters = latest
         .seats()
         .iter()
-        .filter(|seat| tally.member(seat.node).is_some());
+        .filter(|seat| seat.votes > 0 || is_present(seat));
+    let present = latest.seats().iter().filter(is_present);
     let (staying, removed): (Vec<&Seat>, Vec<_>) =
         present.partition(|seat| file.seat(seat.node).is_some());
     let votes: u32 = staying.iter().map(|seat| seat.votes).sum();
-    !removed.is_empty() && 2 * votes < latest.total() && 2 * staying.len() < latest.seats().len()
+    !removed.is_empty() && 2 * votes < latest.total() && 2 * staying.len() < voters.count()
 }
 
 /// The voter set that follows from `file`. A node gets a seat when it is a member, so that a node
-/// that never arrives costs nothing. Votes that an operator has set stay until the seats change.
+/// that never arrives costs nothing.
 pub(crate) fn of_file(
     tally: &Tally<'_>,
     latest: &VoterSet,
@@ -89,7 +94,7 @@ pub(crate) fn of_file(
         latest
             .seat(listed.node)
             .map(|seat| Seat {
-                disk: seat.disk,
+                holder: seat.holder,
                 ..*listed
             })
             .or(is_staying.then_some(*listed))
@@ -99,9 +104,7 @@ pub(crate) fn of_file(
         .iter()
         .map(|seat| seat.node)
         .eq(latest.seats().iter().map(|seat| seat.node));
-    if has_same_nodes && tally.members().iter().any(|member| member.is_overridden) {
-        return unchanged(tally, latest);
-    }
+
     let mut rules = file.rules().clone();
     if seats.len() < file.seats().len() {
         // A pair stays a pair until its third node arrives, and the device's votes do not outweigh
@@ -158,44 +161,90 @@ pub(crate) fn unchanged(tally: &Tally<'_>, latest: &VoterSet) -> Result<VoterSet
     )
 }
 
-/// The voter set of the members alone: the wish of last man standing, and what an operator forces.
-/// If none of them has a vote, each gets one.
-pub(crate) fn of_members(
+/// The latest voter set, with a seat for each member that its own file lists.
+pub(crate) fn with_all_members(
     tally: &Tally<'_>,
     latest: &VoterSet,
-    rules: Rules,
 ) -> Result<VoterSet, VotesError> {
-    let seat = |member: &&VoteReport| {
-        latest
-            .seat(member.node)
-            .or(member.wish.file.seat(member.node))
-            .copied()
-    };
-    let mut seats: Vec<Seat> = tally.members().iter().filter_map(seat).collect();
-    if seats.iter().all(|seat| seat.votes == 0) {
-        seats.iter_mut().for_each(|seat| seat.votes = 1);
-    }
-    seated(tally, seats, rules)
+    let new = tally
+        .members()
+        .iter()
+        .filter(|member| latest.seat(member.node).is_none());
+    let new = new.filter_map(|member| member.wish.file.seat(member.node));
+    let seats = latest.seats().iter().chain(new).copied().collect();
+    seated(tally, seats, latest.rules().clone())
 }
 
-/// Gives the seats to the state directories that the members have now, and takes them from those
-/// that leave with downscaling.
+/// Gives the seats to the machines that have their node ids now.
 fn seated(tally: &Tally<'_>, mut seats: Vec<Seat>, rules: Rules) -> Result<VoterSet, VotesError> {
-    let mut expected = seats.iter().fold(rules.extra_votes, |sum, seat| {
-        sum.saturating_add(seat.votes)
-    });
     seats.retain_mut(|seat| {
-        let Some(member) = tally.member(seat.node) else {
+        if let Some(member) = tally.member(seat.node) {
+            seat.holder = Some(member.machine);
             return true;
-        };
-        seat.disk = Some(member.disk);
-        let is_given_up = member.leaving
-            && member
-                .wish
-                .downscale_floor
-                .is_some_and(|floor| expected - seat.votes >= floor);
-        expected -= if is_given_up { seat.votes } else { 0 };
-        !is_given_up
+        }
+        // The holder has another id now. A machine that has taken this one joins as a new node.
+        !tally
+            .members()
+            .iter()
+            .any(|member| seat.holder == Some(member.machine))
     });
     VoterSet::new(seats, rules)
+}
+
+/// For an [`Adjustment`] that expects only the members.
+pub(crate) fn no_votes_for_absent(tally: &Tally<'_>, set: &VoterSet) -> BTreeMap<u32, u32> {
+    let absent = set
+        .seats()
+        .iter()
+        .filter(|seat| tally.member(seat.node).is_none());
+    absent.map(|seat| (seat.node, 0)).collect()
+}
+
+/// The voter set `listed`, with what is left of an adjustment in this ring.
+pub(crate) fn adjusted(
+    tally: &Tally<'_>,
+    listed: VoterSet,
+    mut adjustment: Adjustment,
+) -> Result<VoterSet, VotesError> {
+    if tally.is_complete(&listed) {
+        adjustment.force = None;
+    }
+    if adjustment.force.is_none() && !tally.members().iter().any(|member| member.is_overridden) {
+        // All members have read their files again.
+        adjustment.expected = 0;
+        adjustment.votes.retain(|_, votes| *votes == 0);
+    }
+    // A node that returns has its votes again.
+    for member in tally.members().iter().filter(|member| !member.leaving) {
+        match member.given_votes {
+            Some(votes) => adjustment.votes.insert(member.node, votes),
+            None => adjustment.votes.remove(&member.node),
+        };
+    }
+    let mut votes: BTreeMap<u32, u32> = BTreeMap::new();
+    for seat in listed.seats() {
+        votes.insert(
+            seat.node,
+            *adjustment.votes.get(&seat.node).unwrap_or(&seat.votes),
+        );
+    }
+    for member in tally.members().iter().filter(|member| member.leaving) {
+        let others = votes.iter().filter(|(node, _)| **node != member.node);
+        let left: u64 = others.map(|(_, votes)| u64::from(*votes)).sum();
+        if member
+            .wish
+            .downscale_floor
+            .is_some_and(|floor| left >= floor.into())
+        {
+            votes.insert(member.node, 0);
+        }
+    }
+    // Survivors that have no votes can be forced, too.
+    if adjustment.force.is_some() && votes.values().all(|votes| *votes == 0) {
+        votes.extend(tally.members().iter().map(|member| (member.node, 1)));
+    }
+    listed.with_adjustment(Adjustment {
+        votes,
+        ..adjustment
+    })
 }

@@ -39,11 +39,11 @@ calls! {
         _ => None,
     });
 
-    /// Sets the expected votes of the cluster. The change survives restarts; a reload restores the
-    /// value of the configuration file.
+    /// Sets the expected votes of the cluster. The change lasts until a reload, or until all
+    /// members have restarted.
     ///
-    /// **Without quorum, this call forces it**, like `corosyncctl quorum force`: the present nodes
-    /// become the only voters. Make sure that the absent nodes are off, and stay off until they can
+    /// **Fewer votes than the file lists force quorum**, like `corosyncctl quorum force`.
+    /// Make sure that the absent nodes are off, and stay off until they can
     /// reach this partition. Otherwise both sides can have quorum (split brain).
     ///
     /// # Errors
@@ -52,8 +52,8 @@ calls! {
     fn set_expected(expected_votes: u32) -> ()
         = Ask::new(Request::SetExpected { expected_votes }, status);
 
-    /// Sets the votes of a node. 0 means the local node. The change survives restarts; a reload
-    /// restores the value of the configuration file.
+    /// Sets the votes of a node. 0 means the local node. The change lasts until a reload, or
+    /// until that node restarts.
     ///
     /// **Without quorum, this call forces it**: see [`set_expected`](Self::set_expected).
     ///

@@ -6,10 +6,10 @@
 //! features exclude each other, the one that gives quorum to fewer partitions stays on: tools write
 //! such files temporarily, and corosync runs with them.
 
-use std::time::Duration;
+use std::{hash::BuildHasher as _, time::Duration};
 
 use protocol::{NodeId, links::FailureDetection};
-use votes::{Caution, Contradiction, DeviceOptions, Options, TieBreaker, Voter};
+use votes::{Caution, Contradiction, DeviceOptions, DeviceServer, Options, TieBreaker, Voter};
 
 use crate::{
     arbiters::{self, ListedArbiter},
@@ -238,8 +238,18 @@ impl Checker<'_> {
                 _ => (self.detection == FailureDetection::Fast).then_some(FAST_DEVICE_TIMEOUT),
             },
             arbiters: 0,
+            server: self.device_server(),
             sync_timeout: Some(device.integer("sync_timeout").duration()),
             master_wins: device.boolean("master_wins").value,
+        })
+    }
+
+    fn device_server(&self) -> Option<DeviceServer> {
+        let net = self.net?;
+        let values = ["host", "port", "algorithm"].map(|key| net.text(key).value);
+        Some(DeviceServer {
+            id: fnv::FnvBuildHasher::default().hash_one(values),
+            needs_half: net.text("algorithm").value != "lms",
         })
     }
 

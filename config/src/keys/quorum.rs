@@ -203,11 +203,17 @@ static NET: Section = Section {
           are passed on unchanged.",
     keys: rows!(&[
         /// The host name or address of the server.
-        passed_on("host").absent("corosync-qdevice does not start", "\"qnetd.example.org\""),
+        passed_on("host")
+            .absent("corosync-qdevice does not start", "\"qnetd.example.org\"")
+            .in_use(|it| it.entry("quorum.device.net.host")?.to_value()),
         /// The TCP port of the server.
-        passed_on("port").absent("5403", "5403"),
+        passed_on("port")
+            .absent("5403", "5403")
+            .in_use(|it| it.entry("quorum.device.net.port")?.to_value()),
         /// `ffsplit` or `lms`.
-        passed_on("algorithm").absent("corosync-qdevice does not start", "\"ffsplit\""),
+        passed_on("algorithm")
+            .absent("corosync-qdevice does not start", "\"ffsplit\"")
+            .in_use(|it| it.entry("quorum.device.net.algorithm")?.to_value()),
         /// `lowest`, `highest` or a nodeid.
         passed_on("tie_breaker").absent("lowest", "\"lowest\""),
         /// `on`, `off` or `required`.

@@ -71,6 +71,9 @@ fn quorum(state: &NodeState, out: &mut Metrics) {
     out.gauge("votes_needed")
         .help("Votes required for quorum.")
         .value(quorum.needed);
+    out.gauge("quorum_forced")
+        .help("Whether an administrator's force is in effect.")
+        .value(quorum.force.is_some());
     let Some(device) = &quorum.device else { return };
     out.gauge("quorum_device_votes")
         .help("Whether the quorum device votes for this node.")

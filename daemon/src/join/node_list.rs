@@ -66,7 +66,7 @@ impl NodeList {
     fn distribute(&self, text: &str) -> Result<(), String> {
         const BUSY_MAX: Duration = Duration::from_secs(10);
         const NO_QUORUM: &str =
-            "the cluster has no quorum for this change; run `corosyncctl quorum explain` there";
+            "the cluster has no quorum for this change; `journalctl -u corosync` there says why";
         const UNKNOWN: &str = "not all nodes have confirmed the new node list, so it may or may \
             not have this machine: run this command again when the nodes are connected";
         let failed = |error: ClientError| format!("the node list cannot be changed: {error}");

@@ -214,6 +214,15 @@ impl Store {
         })
     }
 
+    /// Waits until the queued writes were tried, but not for a disk that hangs.
+    pub(crate) fn finish(&mut self) {
+        // Nobody takes the outcomes any more, and the thread must not wait for that.
+        self.outcomes.close();
+        let (done, is_done) = sync_channel::<()>(0);
+        self.run(move || drop(done));
+        let _ = is_done.recv_timeout(RETRY);
+    }
+
     /// Whether a disk operation is in progress.
     pub(crate) fn is_busy(&self) -> bool {
         lock(&self.work).since.is_some()
@@ -268,27 +277,22 @@ impl Helper {
             if rung == Err(RecvTimeoutError::Disconnected) {
                 return;
             }
-            match self.work_off(read, write) {
-                Some(all_done) => wait = (!all_done).then_some(self.retry),
-                None => return,
-            }
+            let all_done = self.work_off(read, write);
+            wait = (!all_done).then_some(self.retry);
         }
     }
 
-    /// Tries each pending operation once. Returns whether all have succeeded; `None` if the
-    /// [`Store`] was dropped.
+    /// Tries each pending operation once. Returns whether all have succeeded.
     fn work_off(
         &self,
         read: &dyn Fn() -> Found,
         write: &dyn Fn(Write<'_>) -> io::Result<()>,
-    ) -> Option<bool> {
+    ) -> bool {
         let work = std::mem::take(&mut *lock(&self.work));
         let mut all_done = true;
         if work.read {
             let found = self.timed(read);
-            self.done
-                .blocking_send(Outcome::Read(Box::new(found)))
-                .ok()?;
+            let _ = self.done.blocking_send(Outcome::Read(Box::new(found)));
         }
         if let Some(mark) = work.mark {
             let outcome = match self.timed(|| write(Write::Mark(mark))) {
@@ -300,7 +304,7 @@ impl Helper {
                     Outcome::Failed(error)
                 }
             };
-            self.done.blocking_send(outcome).ok()?;
+            let _ = self.done.blocking_send(outcome);
         }
         if let Some(pending) = work.votes {
             let outcome = match self.timed(|| write(Write::Votes(&pending.votes))) {
@@ -311,12 +315,12 @@ impl Helper {
                     Outcome::Failed(error)
                 }
             };
-            self.done.blocking_send(outcome).ok()?;
+            let _ = self.done.blocking_send(outcome);
         }
         if let Some(Job(job)) = work.job {
             self.timed(job);
         }
-        Some(all_done)
+        all_done
     }
 
     /// Runs a disk operation, and records its start, so that the main loop can detect a disk that

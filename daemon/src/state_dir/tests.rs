@@ -185,11 +185,30 @@ fn votes_that_cannot_be_believed_are_named_as_such() {
             "{len}"
         );
     }
-    let other = StateDir::new(state.disk.as_ref(), node(3));
-    other.store_votes(&votes).expect("stored");
-    fs::rename(other.votes_file(), state.votes_file()).expect("renamed");
-    assert_eq!(
-        state.load_votes(),
-        LoadedVotes::Unusable(Unusable::Foreign(node(3)))
-    );
+}
+
+#[test]
+fn votes_stay_with_the_directory_when_the_node_gets_another_id() {
+    let (_parent, state) = fresh();
+    let votes = votes_file::tests::example(9);
+    state.store_votes(&votes).expect("stored");
+    let renumbered = StateDir::new(state.disk.as_ref(), node(3));
+    assert_eq!(renumbered.load_votes(), LoadedVotes::Stored(votes));
+}
+
+#[test]
+fn only_the_next_start_reads_the_lease_holders_of_an_orderly_stop() {
+    let (_parent, state) = fresh();
+    let running = votes_file::tests::example(9);
+    let stopped = StoredVotes {
+        lease_holders: Some([].into()),
+        ..running.clone()
+    };
+    state.store_votes(&stopped).expect("stored");
+    assert_eq!(state.read().votes, LoadedVotes::Stored(stopped.clone()));
+    assert_eq!(state.read().votes, LoadedVotes::Stored(running.clone()));
+
+    state.store_votes(&stopped).expect("stored");
+    fs::create_dir(state.path().join(".votes.new")).expect("it blocks writes");
+    assert_eq!(state.read().votes, LoadedVotes::Stored(running));
 }

@@ -1,9 +1,9 @@
 //! The format of the votes file: readable lines with a checksum.
 //!
 //! ```text
-//! corosync-votes 2 node=00000002 disk=0c11aa904be27d35 may_found=1 name=… key=… nodes=… highest=5 lease=2000
-//! decided version=0.1 expected=2 1:1:5f3a09c1d2e4b677 2:1:0c11aa904be27d35
-//! pending version=0.2 expected=3 1:2:5f3a09c1d2e4b677 2:1:0c11aa904be27d35
+//! corosync-votes 2 disk=0c11aa904be27d35 may_found=1 name=… key=… nodes=… highest=5 lease=2000
+//! decided version=0.1 expected=2 1:1:5f3a09c1d2e4b677:7e01a3c4 2:1:0c11aa904be27d35:19b2
+//! pending version=0.2 expected=3 1:2:5f3a09c1d2e4b677:7e01a3c4 2:1:0c11aa904be27d35:19b2
 //! address 1 0 192.0.2.1:5405
 //! crc=5a0c9e3b
 //! ```
@@ -11,70 +11,73 @@
 //! The first line has the fields of [`StoredVotes`]: `name`, `key` and `nodes` are the hashes that
 //! identify the cluster, and `lease` is in milliseconds. The next lines are the voter sets in
 //! force; a node has none before it has been in a ring with quorum. An `address` line has a voter,
-//! a link, and the address there. As in the ring sequence file, a later release may add lines, and
+//! a link, and the address there. `forced` lines have the sets of a permanent force. After an
+//! orderly stop, `stopped` lists the nodes that may hold a lease. As in the ring sequence file, a later release may add lines, and
 //! words like `name=value`.
 
 use std::{fmt::Write, sync::Arc, time::Duration};
 
-use protocol::{NodeId, links::LinkId};
+use protocol::links::LinkId;
 use votes::{ClusterId, DiskId, KnownSets, StoredVotes, VoterSet};
 
 use super::ring_seq_file::{RecordError, checked, crc32};
 
-/// The content of the votes file of `node`.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) struct VotesRecord {
-    pub(super) node: NodeId,
-    pub(super) votes: StoredVotes,
-}
-
 /// Maximum length of the file.
 pub(super) const BYTES_MAX: usize =
-    256 + (1 + KnownSets::PENDING_MAX) * (9 + VoterSet::TEXT_BYTES_MAX + ADDRESS_BYTES_MAX);
+    256 + 2 * (1 + KnownSets::PENDING_MAX) * (9 + VoterSet::TEXT_BYTES_MAX + ADDRESS_BYTES_MAX);
 /// Maximum length of the addresses of one voter set.
 const ADDRESS_BYTES_MAX: usize = VoterSet::VOTERS_MAX * LinkId::COUNT * 80;
 
 const MAGIC: &str = "corosync-votes ";
 const VERSION: u32 = 2;
 
-impl VotesRecord {
-    pub(super) fn encode(&self) -> String {
-        let StoredVotes {
-            cluster: ClusterId { name, key, nodes },
-            disk,
-            may_found,
-            known,
-            expected_max,
-            lease,
-            addresses,
-        } = &self.votes;
-        let mut text = format!(
-            "{MAGIC}{VERSION} node={:08x} disk={:016x} may_found={} name={name:016x} \
+pub(super) fn encode(votes: &StoredVotes) -> String {
+    let StoredVotes {
+        cluster: ClusterId { name, key, nodes },
+        disk,
+        may_found,
+        known,
+        forced,
+        expected_max,
+        lease,
+        lease_holders,
+        addresses,
+    } = votes;
+    let mut text = format!(
+        "{MAGIC}{VERSION} disk={:016x} may_found={} name={name:016x} \
              key={key:016x} nodes={nodes:016x} highest={expected_max} lease={}\n",
-            self.node.get(),
-            disk.0,
-            u8::from(*may_found),
-            lease.as_nanos().div_ceil(1_000_000)
-        );
-        text.extend(known.decided.iter().map(|set| format!("decided {set}\n")));
-        text.extend(known.pending.iter().map(|set| format!("pending {set}\n")));
-        text.extend(
-            addresses
-                .iter()
-                .map(|((node, link), address)| format!("address {node} {link} {address}\n")),
-        );
-        let crc = crc32(text.as_bytes());
-        let _ = writeln!(text, "crc={crc:08x}");
-        text
+        disk.0,
+        u8::from(*may_found),
+        lease.as_nanos().div_ceil(1_000_000)
+    );
+    text.extend(known.decided.iter().map(|set| format!("decided {set}\n")));
+    text.extend(known.pending.iter().map(|set| format!("pending {set}\n")));
+    text.extend(
+        addresses
+            .iter()
+            .map(|((node, link), address)| format!("address {node} {link} {address}\n")),
+    );
+    text.extend(
+        forced
+            .iter()
+            .flat_map(KnownSets::sets)
+            .map(|set| format!("forced {set}\n")),
+    );
+    if let Some(holders) = lease_holders {
+        let nodes: Vec<String> = holders.iter().map(u32::to_string).collect();
+        let _ = writeln!(text, "stopped {}", nodes.join(" "));
     }
-
-    /// Reads a file of this release, or of a later one with the same version.
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
-        parse(checked(bytes, MAGIC, VERSION)?).ok_or(RecordError::Damaged)
-    }
+    let crc = crc32(text.as_bytes());
+    let _ = writeln!(text, "crc={crc:08x}");
+    text
 }
 
-fn parse(text: &str) -> Option<VotesRecord> {
+/// Reads a file of this release, or of a later one with the same version.
+pub(super) fn decode(bytes: &[u8]) -> Result<StoredVotes, RecordError> {
+    parse(checked(bytes, MAGIC, VERSION)?).ok_or(RecordError::Damaged)
+}
+
+fn parse(text: &str) -> Option<StoredVotes> {
     let head = text.lines().next()?;
     let field = |name: &str| {
         head.split(' ')
@@ -95,7 +98,23 @@ fn parse(text: &str) -> Option<VotesRecord> {
             words.next()?.parse().ok()?,
         ))
     };
-    let votes = StoredVotes {
+    let forced = sets("forced ").filter(|sets| sets.len() <= 1 + KnownSets::PENDING_MAX)?;
+    let forced = forced.split_first().map(|(decided, pending)| KnownSets {
+        decided: Some(Arc::clone(decided)),
+        pending: pending.to_vec(),
+        is_remembered: true,
+    });
+    let lease_holders = match text.lines().find_map(|line| line.strip_prefix("stopped")) {
+        Some(nodes) => Some(
+            nodes
+                .split_whitespace()
+                .map(|node| node.parse().ok())
+                .collect::<Option<_>>()?,
+        ),
+        None => None,
+    };
+    Some(StoredVotes {
+        lease_holders,
         cluster: ClusterId {
             name: hex("name")?,
             key: hex("key")?,
@@ -106,7 +125,9 @@ fn parse(text: &str) -> Option<VotesRecord> {
         known: KnownSets {
             decided: sets("decided ")?.pop(),
             pending,
+            is_remembered: false,
         },
+        forced,
         expected_max: field("highest")?.parse().ok()?,
         lease: Duration::from_millis(field("lease")?.parse().ok()?),
         addresses: text
@@ -114,16 +135,12 @@ fn parse(text: &str) -> Option<VotesRecord> {
             .filter_map(|line| line.strip_prefix("address "))
             .map(address)
             .collect::<Option<_>>()?,
-    };
-    Some(VotesRecord {
-        node: NodeId::new(hex("node")?.try_into().ok()?)?,
-        votes,
     })
 }
 
 #[cfg(test)]
 pub(super) mod tests {
-    use votes::{Rules, Seat, TieBreaker, Version};
+    use votes::{Machine, Rules, Seat, TieBreaker, Version};
 
     use super::*;
 
@@ -141,6 +158,7 @@ pub(super) mod tests {
             known: KnownSets {
                 decided: Some(set(expected)),
                 pending: vec![set(expected + 1)],
+                is_remembered: false,
             },
             expected_max: expected,
             lease: Duration::from_secs(2),
@@ -155,54 +173,51 @@ pub(super) mod tests {
         }
     }
 
-    fn record() -> VotesRecord {
-        VotesRecord {
-            node: NodeId::new(2).expect("not 0"),
-            votes: example(5),
-        }
+    fn record() -> StoredVotes {
+        example(5)
     }
 
     #[test]
     fn a_record_reads_like_this() {
-        let text = record().encode();
+        let text = encode(&record());
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(
             lines[..3],
             [
-                "corosync-votes 2 node=00000002 disk=000000000000000a may_found=0 name=0000000000000001 \
+                "corosync-votes 2 disk=000000000000000a may_found=0 name=0000000000000001 \
                  key=0000000000000002 nodes=0000000000000003 highest=5 lease=2000",
-                "decided version=0.5 expected=5 1:1:000000000000000a",
-                "pending version=0.6 expected=6 1:1:000000000000000a",
+                "decided version=0.5 expected=5 1:1:000000000000000a:0",
+                "pending version=0.6 expected=6 1:1:000000000000000a:0",
             ]
         );
         assert!(lines[3].starts_with("crc=") && lines.len() == 4);
-        assert_eq!(VotesRecord::decode(text.as_bytes()), Ok(record()));
+        assert_eq!(decode(text.as_bytes()), Ok(record()));
     }
 
     #[test]
     fn the_addresses_of_the_voters_come_back() {
         let mut record = record();
         let addresses = [((1, 0), "192.0.2.1:5405"), ((1, 1), "[fe80::1%2]:5406")];
-        record.votes.addresses = addresses
+        record.addresses = addresses
             .map(|(link, text)| (link, text.parse().expect("an address")))
             .into();
-        let text = record.encode();
+        let text = encode(&record);
         assert!(text.contains("\naddress 1 0 192.0.2.1:5405\n"), "{text}");
-        assert_eq!(VotesRecord::decode(text.as_bytes()), Ok(record));
+        assert_eq!(decode(text.as_bytes()), Ok(record));
     }
 
     #[test]
     fn no_part_of_a_record_and_no_wrong_bit_is_taken_for_one() {
-        let good = record().encode().into_bytes();
+        let good = encode(&record()).into_bytes();
         for len in 0..good.len() {
-            assert!(VotesRecord::decode(&good[..len]).is_err(), "{len} bytes");
+            assert!(decode(&good[..len]).is_err(), "{len} bytes");
         }
         for bit in 0..good.len() * 8 {
             let mut bad = good.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
-            assert!(VotesRecord::decode(&bad).is_err(), "bit {bit}");
+            assert!(decode(&bad).is_err(), "bit {bit}");
         }
-        assert!(VotesRecord::decode(&[&good[..], b"\n"].concat()).is_err());
+        assert!(decode(&[&good[..], b"\n"].concat()).is_err());
     }
 
     #[test]
@@ -210,18 +225,18 @@ pub(super) mod tests {
         let body = "corosync-votes 3 node=2\n";
         let later = format!("{body}crc={:08x}\n", crc32(body.as_bytes()));
         assert_eq!(
-            VotesRecord::decode(later.as_bytes()),
+            decode(later.as_bytes()),
             Err(RecordError::Later { found: 3, known: 2 })
         );
     }
 
     #[test]
     fn lines_and_fields_of_a_later_release_are_ignored() {
-        let text = record().encode();
+        let text = encode(&record());
         let body = text[..text.len() - 13].replace(" expected=5 ", " expected=5 since=99 ")
             + "device votes=3\n";
         let later = format!("{body}crc={:08x}\n", crc32(body.as_bytes()));
-        assert_eq!(VotesRecord::decode(later.as_bytes()), Ok(record()));
+        assert_eq!(decode(later.as_bytes()), Ok(record()));
     }
 
     #[test]
@@ -229,7 +244,10 @@ pub(super) mod tests {
         let seats = (0..1_024).map(|index| Seat {
             node: u32::MAX - index,
             votes: 1_000_000,
-            disk: Some(DiskId(u64::MAX)),
+            holder: Some(Machine {
+                disk: DiskId(u64::MAX),
+                address: u32::MAX,
+            }),
         });
         let tie_breaker = Some(TieBreaker::List(
             vec![u32::MAX; VoterSet::VOTERS_MAX].into(),
@@ -249,6 +267,7 @@ pub(super) mod tests {
         let known = KnownSets {
             pending: vec![Arc::clone(&large); KnownSets::PENDING_MAX],
             decided: Some(large),
+            is_remembered: false,
         };
         let votes = StoredVotes {
             known,
@@ -256,13 +275,10 @@ pub(super) mod tests {
             lease: Duration::from_millis(u64::MAX),
             ..example(1)
         };
-        let record = VotesRecord {
-            node: NodeId::new(u32::MAX).expect("not 0"),
-            votes,
-        };
-        let text = record.encode();
+        let record = votes;
+        let text = encode(&record);
         assert!(text.len() <= BYTES_MAX, "{} bytes", text.len());
-        assert_eq!(VotesRecord::decode(text.as_bytes()), Ok(record));
+        assert_eq!(decode(text.as_bytes()), Ok(record));
     }
 
     #[test]
@@ -271,7 +287,7 @@ pub(super) mod tests {
         let seats = [(1, 2, Some(DiskId(3))), (4, 5, None)].map(|(node, votes, disk)| Seat {
             node,
             votes,
-            disk,
+            holder: disk.map(|disk| Machine { disk, address: 8 }),
         });
         let tie_breaker = Some(TieBreaker::List(vec![4, 1].into()));
         let rules = Rules {
@@ -281,17 +297,17 @@ pub(super) mod tests {
             arbiters: 7,
             ..Rules::default()
         };
-        record.votes.known.pending.push(Arc::new(
+        record.known.pending.push(Arc::new(
             VoterSet::new(seats.into(), rules).expect("countable"),
         ));
-        record.votes.addresses = [((1, 0), "192.0.2.1:5405".parse().expect("an address"))].into();
-        for (path, sample) in samples::files("votes.txt", record.encode().as_bytes()) {
-            assert_eq!(
-                VotesRecord::decode(&sample).as_ref(),
-                Ok(&record),
-                "{}",
-                path.display()
-            );
+        record.addresses = [((1, 0), "192.0.2.1:5405".parse().expect("an address"))].into();
+        record.forced = Some(KnownSets {
+            is_remembered: true,
+            ..example(7).known
+        });
+        record.lease_holders = Some([1, 4].into());
+        for (path, sample) in samples::files("votes.txt", encode(&record).as_bytes()) {
+            assert_eq!(decode(&sample).as_ref(), Ok(&record), "{}", path.display());
         }
     }
 }

@@ -307,7 +307,7 @@ fn a_damaged_state_file_is_named_and_never_believed() {
 fn a_state_file_of_a_later_release_stops_the_daemon_and_stays_unchanged() {
     for (file, body) in [
         ("ringid_1", "corosync-ringid 7 new=1 "),
-        ("votes_1", "corosync-votes 7 new=1\n"),
+        ("votes", "corosync-votes 7 new=1\n"),
     ] {
         let cluster = Cluster::of(&["127.0.0.1"]);
         let state = cluster.prepare(1, "one").join("state");
@@ -328,7 +328,7 @@ fn a_state_file_of_a_later_release_stops_the_daemon_and_stays_unchanged() {
             fs::read_to_string(state.join(file)).expect("it is there"),
             text
         );
-        assert!(!(state.join("ringid_1").exists() && state.join("votes_1").exists()));
+        assert!(!(state.join("ringid_1").exists() && state.join("votes").exists()));
     }
 }
 

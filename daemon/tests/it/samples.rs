@@ -12,7 +12,7 @@ const FILES: [&str; 4] = [
     ".history/00000001.jsonl",
     ".history/alive",
     "ringid_1",
-    "votes_1",
+    "votes",
 ];
 
 /// Runs a cluster of one node with these files, until it has quorum. Returns its state, its log,

@@ -36,6 +36,7 @@ use crate::node::{
     outbox::Outbox,
     settings::{CommonSettings, ExecutiveSettings},
     time_limits::ANSWER_MAX,
+    view::VotesObjection,
 };
 
 /// The delivered requests that wait for a round: the same on all members, at most one of each.
@@ -177,15 +178,17 @@ impl Round {
         &mut self,
         check: CheckId,
         checked: Checked,
-        mut votes_objection: Option<String>,
+        mut votes_objection: Option<VotesObjection>,
         out: &mut Outbox,
     ) {
         if check != self.check || !matches!(self.phase, RoundPhase::Checking { .. }) {
             return;
         }
-        // A file that is on the disks already is not refused for its votes: they wait instead.
-        if !matches!(&self.proposal, Some(Proposal::File(file)) if !file.force) {
-            votes_objection = None;
+        match &self.proposal {
+            Some(Proposal::File(file)) if !file.force => {}
+            // A file that is on the disks already is not refused for votes that can wait.
+            None => votes_objection = votes_objection.filter(|it| !it.can_wait),
+            Some(_) => votes_objection = None,
         }
         if mutant!(ObstacleIgnored) {
             votes_objection = None;
@@ -195,7 +198,7 @@ impl Round {
                 let common = CommonSettings::of(&settings);
                 self.settings = Some(settings);
                 votes_objection
-                    .map(CheckResult::NoQuorum)
+                    .map(|objection| CheckResult::NoQuorum(objection.text))
                     .or_else(|| self.refusal_for_absent(&common.nodes))
                     .unwrap_or(CheckResult::Good(common))
             }

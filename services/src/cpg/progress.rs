@@ -101,7 +101,7 @@ impl GroupProgress {
             .vote_state()
             .expect("a lease follows from a verdict")
             .tally();
-        let sets = tally.sets();
+        let sets: Vec<_> = tally.sets().iter().map(|set| set.adjusted()).collect();
         let has_all = |set: &VoterSet| {
             set.seats()
                 .iter()

@@ -188,7 +188,9 @@ impl Admission {
             Command::CancelRestart => (Right::Own, "corosync-agent restart"),
             Command::ExpectPause { .. } => (Right::Manage, "corosyncctl pause-expected"),
             Command::Admit { .. } => (Right::Manage, "corosyncctl node admit"),
-            Command::ForceQuorum => (Right::Manage, "corosyncctl quorum force"),
+            Command::ForceQuorum { .. } | Command::UndoForce => {
+                (Right::Manage, "corosyncctl quorum force")
+            }
             Command::ReplaceConfig { .. } => (Right::Own, "corosyncctl config"),
             Command::Invite(_) | Command::Revoke { .. } => (Right::Own, "corosyncctl node add"),
         };

@@ -68,6 +68,13 @@ impl ExecutiveSettings {
         }
     }
 
+    /// See [`votes::Machine::address`].
+    #[expect(clippy::cast_possible_truncation, reason = "a shorter hash")]
+    pub(crate) fn address_hash(&self) -> u32 {
+        let first = self.addresses.iter().take(1);
+        cluster_wide::hash(first.map(|(_, at)| format!("{} {}", at.ip(), at.port()))) as u32
+    }
+
     /// The settings that the ring runs with.
     pub fn ring_in_use(&self) -> RingSettings {
         self.ring.for_detection(&self.links)

@@ -9,11 +9,11 @@ mod wait_report;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use api::NodeEvent;
-use ipc::message::CsError;
+
 use protocol::{Instant, NodeId, mutant, wire::Stake};
-use tracing::{info, warn};
+use tracing::info;
 use votes::{
-    Change, DiskId, NodeVotes, Obstacle, Refusal, Settings, Version, VoteHistory, VoteReport,
+    Change, Machine, NodeVotes, Obstacle, Refusal, Settings, Version, VoteHistory, VoteReport,
     VoteState, VoterSet, lease::ReceivedReport,
 };
 
@@ -24,7 +24,7 @@ use super::{
 };
 use crate::node::{
     effect::RecordId, outbox::Outbox, settings::ExecutiveSettings, sync::Completion,
-    time_limits::earlier,
+    time_limits::earlier, view::VotesObjection,
 };
 
 /// One node's votes, and those of the members.
@@ -49,6 +49,12 @@ pub(crate) enum VoteOutcome {
     Enough,
 }
 
+/// What a change says of the nodes outside the ring.
+pub(super) enum AbsentNodes {
+    Off,
+    MayRun,
+}
+
 impl VoteOutcome {
     pub(super) fn of(votes: &VoteState) -> Self {
         if votes.is_pending() {
@@ -66,11 +72,11 @@ impl VoteExchange {
     pub(super) fn new(
         settings: &ExecutiveSettings,
         quorum: &Settings,
-        disk: DiskId,
+        machine: Machine,
         lease: Duration,
     ) -> Self {
         Self {
-            node: NodeVotes::new(quorum.clone(), VoteHistory::FirstStart, disk),
+            node: NodeVotes::new(quorum.clone(), VoteHistory::FirstStart, machine),
             store: VoteStore::new(settings, lease),
             incumbents: BTreeSet::new(),
             shrink_at: None,
@@ -84,13 +90,17 @@ impl VoteExchange {
         if mutant!(RestartForgetsToWait) {
             settings.wait_for_all = false;
         }
-        self.node = NodeVotes::new(settings, self.store.restore(history), self.node.own().disk);
+        self.node = NodeVotes::new(
+            settings,
+            self.store.restore(history),
+            self.node.own().machine,
+        );
     }
 
     /// This node's file has these votes now.
     pub(super) fn wish(&mut self, now: Instant, quorum: &Settings, route: Route, out: &mut Outbox) {
         route.change(self.node.wish(quorum), out);
-        out.events(self.wait.update(now, self.node.waiting()));
+        out.events(self.wait.update(now, &self.node));
     }
 
     /// The other settings of that file apply.
@@ -144,20 +154,6 @@ impl VoteExchange {
         !stayed.is_decisive() && reports.iter().any(has_moved_on)
     }
 
-    /// Checks a change that a client of this node asks for. All members check it again on delivery.
-    pub(super) fn check(&self, change: &Change, route: Route) -> Result<(), CsError> {
-        if !route.is_current() {
-            return Err(CsError::TryAgain);
-        }
-        self.node.check(change).map_err(|refusal| {
-            warn!(%refusal, "change of votes refused");
-            match refusal {
-                Refusal::UnknownNode(_) => CsError::NameNotFound,
-                _ => CsError::InvalidParam,
-            }
-        })
-    }
-
     /// Applies a delivered change.
     ///
     /// # Errors
@@ -167,25 +163,33 @@ impl VoteExchange {
         sender: NodeId,
         change: &Change,
         out: &mut Outbox,
-    ) -> Result<(), Refusal> {
-        let before = self.node.voter_set().clone();
-        let ends_wait = self.node.own().is_waiting && *change == Change::CancelWaitForAll;
-        self.node.apply(sender.get(), change)?;
-        self.log_decision(before.version);
-        if ends_wait || self.node.voter_set().version.forced > before.version.forced {
-            let members = self.node.members();
-            let absent = before
+    ) -> Result<AbsentNodes, Refusal> {
+        let before = self.node.own().clone();
+        let voters = before.known.decided.as_ref().unwrap_or(&before.wish.file);
+        let verdict = self.node.apply(sender.get(), change)?;
+        self.log_decision(voters.version);
+        if before.known.force().is_some() && self.node.own().known.force().is_none() {
+            info!("quorum is no longer forced");
+        }
+        if self.node.is_forced_by(change, &before) {
+            let is_absent = |node: &u32| self.node.members().iter().all(|it| it.node != *node);
+            let absent = voters
                 .seats()
                 .iter()
-                .filter(|seat| members.iter().all(|member| member.node != seat.node))
                 .map(|seat| seat.node)
+                .filter(is_absent)
                 .collect();
             out.event(NodeEvent::QuorumForced {
                 by: sender.get(),
                 absent,
             });
+            return Ok(AbsentNodes::Off);
         }
-        Ok(())
+        // All voters are here, but a node that was removed may be awaited for its lease.
+        if matches!(change, Change::Force(_)) || *change == Change::Expected(verdict.total) {
+            return Ok(AbsentNodes::Off);
+        }
+        Ok(AbsentNodes::MayRun)
     }
 
     fn log_decision(&self, before: Version) {
@@ -199,7 +203,7 @@ impl VoteExchange {
     pub(super) fn update_timers(&mut self, now: Instant, out: &mut Outbox) {
         // While the device has to vote, "no quorum" would be a false alarm.
         if self.outcome() != VoteOutcome::Undecided {
-            out.events(self.wait.update(now, self.node.waiting()));
+            out.events(self.wait.update(now, &self.node));
         }
         match self.node.settings().last_man_standing {
             Some(window) if self.node.vote_state().is_some_and(VoteState::can_shrink) => {
@@ -229,6 +233,11 @@ impl VoteExchange {
         out: &mut Outbox,
     ) {
         self.store.write(&self.node, lease, may_hold_lease, out);
+    }
+
+    /// Writes the last record, with the nodes that may still hold a lease.
+    pub(super) fn close(&mut self, lease_holders: BTreeSet<u32>, out: &mut Outbox) {
+        self.store.close(lease_holders, out);
     }
 
     /// A record is on stable storage.
@@ -297,13 +306,14 @@ impl VoteExchange {
         self.store.decided_number()
     }
 
-    /// The nodes in the file, the voter set or the record on disk. Some may come twice.
-    pub(super) fn known_nodes(&self) -> impl Iterator<Item = NodeId> {
+    /// The nodes whose leases the last incarnation may have renewed. Some may come twice.
+    pub(super) fn former_lease_holders(&self) -> impl Iterator<Item = NodeId> {
         [&self.node.settings().voter_set, self.node.voter_set()]
             .into_iter()
             .flat_map(VoterSet::seats)
             .map(|seat| seat.node)
             .chain(self.store.nodes())
+            .filter(|node| self.store.may_have_renewed(*node))
             .filter_map(NodeId::new)
     }
 
@@ -318,12 +328,18 @@ impl VoteExchange {
     }
 
     /// Why the votes of a file with these settings could not take effect in this ring now. `None`
-    /// also if the present file has the same votes.
-    pub(crate) fn obstacle(&self, settings: &Settings) -> Option<Obstacle> {
-        if settings.voter_set == self.node.settings().voter_set {
-            return None;
-        }
-        self.node.vote_state()?.obstacle(&settings.voter_set)
+    /// also if the present file has the same votes and device.
+    pub(crate) fn objection(&self, settings: &Settings) -> Option<VotesObjection> {
+        let state = self.node.vote_state()?;
+        let obstacle = match self.node.device_obstacle(settings) {
+            Some(obstacle) => obstacle,
+            None if settings.voter_set == self.node.settings().voter_set => return None,
+            None => state.obstacle(&settings.voter_set)?,
+        };
+        Some(VotesObjection {
+            text: votes::advice::explain(state, &obstacle),
+            can_wait: obstacle != Obstacle::LosesDevice,
+        })
     }
 
     /// Whether the other members have quorum without this one, by their own vote reports.
@@ -347,11 +363,10 @@ impl VoteExchange {
 
     /// The number of the latest voter set that this node knows.
     pub(crate) fn generation(&self) -> u64 {
-        let known = &self.node.own().known;
-        known
-            .pending
-            .last()
-            .or(known.decided.as_ref())
+        self.node
+            .own()
+            .known
+            .latest()
             .map_or(0, |set| set.version.number)
     }
 
@@ -359,14 +374,11 @@ impl VoteExchange {
     /// effect.
     pub(crate) fn needs_force(&self) -> bool {
         self.outcome() != VoteOutcome::Enough
-            || matches!(
-                self.node.waiting(),
-                Some(
-                    Obstacle::OthersCouldWin(_)
-                        | Obstacle::LosesQuorum { .. }
-                        | Obstacle::TooFewStay
-                )
-            )
+            || self
+                .node
+                .waiting()
+                .as_ref()
+                .is_some_and(Obstacle::yields_to_force)
     }
 
     /// The nodes that have a seat in a voter set in force.

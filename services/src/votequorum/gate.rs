@@ -213,10 +213,12 @@ impl ViewGate {
     ) -> Vec<LeaseHolder> {
         self.configure(votes.node().settings(), ring.absence_max);
         if let GateState::Starting { since } = self.state {
-            // The last incarnation may have renewed the lease of any node just before it ended.
+            // The last incarnation may have renewed their leases just before it ended.
             let length = votes.stored_lease().max(self.lease.length());
             let until = since.unwrap_or(now) + lease::with_margin(length);
-            let others = votes.known_nodes().filter(|node| *node != self.this);
+            let others = votes
+                .former_lease_holders()
+                .filter(|node| *node != self.this);
             self.holders.assume(others, until);
         }
         self.state = GateState::Syncing(ring.id);

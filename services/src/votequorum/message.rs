@@ -138,10 +138,15 @@ mod tests {
             report: MemberReport {
                 votes: VoteReport {
                     node: 2,
-                    disk: DiskId(3),
+                    machine: votes::Machine {
+                        disk: DiskId(3),
+                        address: 4,
+                    },
+                    given_votes: Some(5),
                     may_found: true,
                     is_joining: false,
                     known: KnownSets {
+                        is_remembered: true,
                         decided: Some(voter_set(5)),
                         pending: vec![voter_set(6)],
                     },
@@ -187,7 +192,9 @@ mod tests {
             }),
             Change::Wish(wish()),
             Change::Shrink,
-            Change::Force,
+            Change::Force(votes::Force::Permanent),
+            Change::Reloaded,
+            Change::UndoForce,
             Change::Expected(3),
             Change::Votes { node: 1, votes: 2 },
             Change::CancelWaitForAll,

@@ -1,6 +1,6 @@
 //! What votequorum publishes in cmap and in the admin API.
 
-use api::{Device, NodeState, Quorum, QuorumOption, Wait, milliseconds};
+use api::{Device, NodeState, Quorum, QuorumForce, QuorumOption, Wait, milliseconds};
 use ipc::message::cmap::Key;
 use protocol::{Instant, NodeId};
 use votes::VoteState;
@@ -54,7 +54,7 @@ impl Published<'_> {
     pub(crate) fn describe(&self, now: Instant, state: &mut NodeState) {
         let node = self.votes.node();
         let settings = node.settings();
-        let voter_set = node.voter_set();
+        let voter_set = node.counted_set();
         // The later one counts.
         for seat in settings.voter_set.seats().iter().chain(voter_set.seats()) {
             state.nodes.entry(seat.node).or_default().votes = seat.votes;
@@ -117,6 +117,8 @@ impl Published<'_> {
                 .map(ToString::to_string)
                 .collect(),
             forced: voter_set.version.forced,
+            force: node.own().known.force().map(Into::into),
+            is_adjusted: node.own().known.is_remembered,
             without_vote: tally.iter().flat_map(votes::Tally::without_vote).collect(),
             is_changing: self.votes.wait().poll_timeout().is_some(),
             obstacle: self.votes.wait().reported().map(ToString::to_string),
@@ -139,6 +141,24 @@ impl Published<'_> {
         });
     }
 
+    /// Publishes why the last request of a client was refused.
+    pub(super) fn write_refusal(&self, reason: &str, map: &mut Map) {
+        let node = self.votes.node();
+        let advice = match node.vote_state() {
+            Some(state) if !state.verdict().is_quorate() => {
+                format!("; {}", votes::advice::how_to_force(state))
+            }
+            _ if node.own().known.force().is_some() => {
+                "; `corosyncctl quorum force --undo` ends the force".to_owned()
+            }
+            _ => String::new(),
+        };
+        map.set(
+            Key::constant("runtime.quorum.refusal"),
+            format!("{reason}{advice}"),
+        );
+    }
+
     /// Updates the keys in `runtime.votequorum`, which corosync has, too, and in `runtime.quorum`,
     /// which explain the verdict.
     pub(crate) fn write(&self, map: &mut Map) {
@@ -157,6 +177,8 @@ impl Published<'_> {
         const MISSING: Key = Key::constant("runtime.quorum.missing_votes");
         const WITHOUT_VOTE: Key = Key::constant("runtime.quorum.without_vote");
         const OBSTACLE: Key = Key::constant("runtime.quorum.waiting");
+        const FORCED: Key = Key::constant("runtime.quorum.forced");
+        const DEVICE_VOTES: Key = Key::constant("runtime.quorum.device_votes");
         const CHANGING: Key = Key::constant("runtime.quorum.changing");
 
         let node = self.votes.node();
@@ -188,6 +210,9 @@ impl Published<'_> {
         if self.device.name().is_some() {
             map.set(DEVICE_MASTER, u8::from(self.device.state().master_wins));
         }
+        let force = node.own().known.force().map(QuorumForce::from);
+        map.set(FORCED, force.map(QuorumForce::warning).unwrap_or_default());
+        map.set(DEVICE_VOTES, node.counted_set().rules().device_votes);
         map.set(QUORATE, u8::from(announced.is_quorate));
         if let Some(vote_state) = node.vote_state() {
             let verdict = vote_state.verdict();
@@ -217,8 +242,13 @@ impl Published<'_> {
             u8::from(self.votes.wait().poll_timeout().is_some()),
         );
         // Before the first ring, this key says what the start waits for.
-        if node.vote_state().is_some() {
-            let pending = self.pending(Instant::ZERO).map(|wait| wait.to_string());
+        if let Some(state) = node.vote_state() {
+            let pending = self.pending(Instant::ZERO).map(|wait| match wait {
+                Wait::Leases { .. } if self.gate.next_view().is_none() => {
+                    format!("{wait}; {}", votes::advice::how_to_force(state))
+                }
+                _ => wait.to_string(),
+            });
             map.set(QUORUM_PENDING, pending.unwrap_or_default());
         }
     }

@@ -61,15 +61,15 @@ fn damage(bytes: &[u8]) {
     let crc = ring_seq_file::crc32(text);
     let signed = [text, format!("crc={crc:08x}\n").as_bytes()].concat();
     for content in [text, &signed[..]] {
-        let Ok(record) = votes_file::VotesRecord::decode(content) else {
+        let Ok(record) = votes_file::decode(content) else {
             continue;
         };
-        let mut good = record.encode().into_bytes();
-        assert_eq!(votes_file::VotesRecord::decode(&good), Ok(record));
+        let mut good = votes_file::encode(&record).into_bytes();
+        assert_eq!(votes_file::decode(&good), Ok(record));
         let at = usize::from(u16::from_be_bytes(*at)) % good.len();
         good[at] ^= 1;
         assert!(
-            votes_file::VotesRecord::decode(&good).is_err(),
+            votes_file::decode(&good).is_err(),
             "a changed byte is detected"
         );
     }

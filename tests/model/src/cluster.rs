@@ -12,8 +12,8 @@ use ahash::AHasher;
 use protocol::mutant::{self, Mutant};
 use stateright::{Model, Property};
 use votes::{
-    Change, ClusterId, Device, DiskId, KnownSets, NodeVotes, Options, Settings, StoredVotes, Tally,
-    VoteHistory, VoteReport, VoteState, VoterSet, Wish, evaluate,
+    Change, ClusterId, Device, DiskId, Force, KnownSets, Machine, NodeVotes, Options, Settings,
+    StoredVotes, Tally, VoteHistory, VoteReport, VoteState, VoterSet, Wish, evaluate,
 };
 
 /// The machines, the files that they may have, and the bounds of the search.
@@ -30,11 +30,21 @@ pub struct Cluster {
     has_twin: bool,
     /// Whether a run starts after the cluster was founded by all its nodes.
     is_founded: bool,
+    /// Whether operators set votes at run time, and force quorum.
+    has_operator: bool,
+    /// Whether the node ids of all machines may be shifted by one.
+    has_renumbering: bool,
     pub(crate) mutant: Option<Mutant>,
 }
 
 /// The disk that replaces a lost one.
 const NEW_DISK: DiskId = DiskId(0xb1a);
+
+const WITH_DEVICE: Setting = Setting {
+    has_device: true,
+    remembers: false,
+    is_renumbered: false,
+};
 
 /// Machines, as bits. Machine 0 is node 1.
 type Set = u8;
@@ -51,6 +61,18 @@ pub struct State {
     changes_left: u8,
     /// A ring has lost quorum by its own change.
     has_cost_quorum: bool,
+    /// A ring had no quorum after force.
+    has_force_failed: bool,
+}
+
+impl State {
+    /// The machine that was replaced and still runs, with its record.
+    fn twin(&self) -> Option<(usize, &StoredVotes)> {
+        match &self.fault {
+            Some(Fault::Lost(machine, Some(record))) => Some((*machine, record)),
+            _ => None,
+        }
+    }
 }
 
 /// What has happened to the disk of a machine.
@@ -60,7 +82,8 @@ enum Fault {
     Full(usize, StoredVotes),
     /// It was full, and the machine has restarted.
     Over,
-    /// It is blank. If there is a record, the former machine still runs with it.
+    /// It is blank. Without a record, the machine was reinstalled. With one, it was replaced by a
+    /// machine at another address, and still runs with that record.
     Lost(usize, Option<StoredVotes>),
 }
 
@@ -80,6 +103,8 @@ enum Cause {
     /// The same, but this machine's disk is full from now on.
     Fill(usize, Run),
     Lose(usize),
+    /// These machines are forced while the others are off, and then restart.
+    Force(Set),
     /// The machine with the full disk restarts.
     Forget(usize),
 }
@@ -88,10 +113,20 @@ enum Cause {
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Run {
     ring: Set,
-    has_device: bool,
+    setting: Setting,
     /// The members start with this file, as far as it lists them.
     file: usize,
     action: Action,
+}
+
+/// What a ring's verdict depends on besides the records and the files.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+struct Setting {
+    has_device: bool,
+    /// Some member has kept running since the votes were adjusted.
+    remembers: bool,
+    /// Each machine has the node id of the next one.
+    is_renumbered: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -102,6 +137,10 @@ enum Action {
     Reload,
     /// The members start with files that differ. The window of last man standing ends.
     Shrink,
+    /// An operator expects only the members, and the rule allows that.
+    Expect,
+    /// An operator gives the first member three votes, and the rule allows that.
+    Votes,
 }
 
 impl fmt::Display for Step {
@@ -112,17 +151,16 @@ impl fmt::Display for Step {
                 run:
                     Run {
                         ring,
-                        has_device,
+                        setting,
                         file,
                         action,
                     },
                 stored,
                 told,
             } => {
-                let device = if has_device { " and the device" } else { "" };
                 write!(
                     f,
-                    "{action:?} with file {file} in ring {:?}{device}",
+                    "{action:?} with file {file} in ring {:?}, {setting:?}",
                     nodes(ring)
                 )?;
                 write!(
@@ -135,6 +173,7 @@ impl fmt::Display for Step {
             Cause::Fill(machine, run) => {
                 write!(f, "the disk of node {} fills up in {run:?}", machine + 1)
             }
+            Cause::Force(ring) => write!(f, "{:?} are forced, and restart", nodes(ring)),
             Cause::Lose(machine) => write!(f, "node {} loses its disk", machine + 1),
             Cause::Forget(machine) => write!(f, "node {} restarts", machine + 1),
         }
@@ -160,6 +199,8 @@ impl Cluster {
             has_fault: false,
             has_twin: false,
             is_founded: true,
+            has_operator: false,
+            has_renumbering: false,
             mutant: None,
         }
     }
@@ -194,6 +235,51 @@ impl Cluster {
                 .collect(),
             ..self
         }
+    }
+
+    /// Operators set votes at run time, and force nodes that restart later.
+    #[must_use]
+    pub fn with_operator(self) -> Self {
+        Self {
+            has_operator: true,
+            ..self
+        }
+    }
+
+    /// Any ring may use other node ids, as after a tool has inserted a host into its inventory.
+    #[must_use]
+    pub fn with_renumbering(self) -> Self {
+        Self {
+            has_renumbering: true,
+            ..self
+        }
+    }
+
+    /// The settings that can make a difference in this state.
+    fn settings_in(&self, state: &State) -> Vec<Setting> {
+        let mut records = state
+            .records
+            .iter()
+            .chain(state.twin().map(|(_, record)| record));
+        let is_adjusted = records.any(|it| it.known.sets().any(|set| set.adjustment().is_some()));
+        let up_to = |most: bool| [false, true].into_iter().filter(move |it| *it <= most);
+        product(
+            [false, true],
+            up_to(is_adjusted),
+            up_to(self.has_renumbering),
+        )
+        .into_iter()
+        .map(|(has_device, remembers, is_renumbered)| Setting {
+            has_device,
+            remembers,
+            is_renumbered,
+        })
+        .collect()
+    }
+
+    /// The machine whose node id and file this one uses.
+    fn role(&self, machine: usize, setting: Setting) -> usize {
+        (machine + usize::from(setting.is_renumbered)) % self.machines
     }
 
     /// The nodes have never run, and have the first file until they have founded the cluster.
@@ -240,11 +326,24 @@ impl Cluster {
         )
     }
 
-    fn start(&self, machine: usize, record: &StoredVotes, file: usize) -> NodeVotes {
+    fn start(
+        &self,
+        machine: usize,
+        record: &StoredVotes,
+        file: usize,
+        setting: Setting,
+    ) -> NodeVotes {
+        let is_replacement = record.disk == NEW_DISK && self.has_twin;
+        let address = if is_replacement { 0xb1a } else { node(machine) };
+        let mut history = record.clone();
+        history.known.is_remembered = setting.remembers;
         NodeVotes::new(
-            self.settings(machine, record, file),
-            VoteHistory::Stored(record.clone()),
-            record.disk,
+            self.settings(self.role(machine, setting), record, file),
+            VoteHistory::Stored(history),
+            Machine {
+                disk: record.disk,
+                address,
+            },
         )
     }
 
@@ -254,15 +353,15 @@ impl Cluster {
         machine: usize,
         record: &StoredVotes,
         file: usize,
-        has_device: bool,
+        setting: Setting,
     ) -> VoteReport {
-        let node = self.start(machine, record, file);
+        let node = self.start(machine, record, file, setting);
         let master_wins = node.settings().voter_set.rules().master_wins;
         let device = Device {
             registered: true,
             alive: true,
             polled: true,
-            casts: has_device,
+            casts: setting.has_device,
             master_wins,
             arbiters: 0,
         };
@@ -278,7 +377,7 @@ impl Cluster {
         state: &State,
         Run {
             ring,
-            has_device,
+            setting,
             file,
             action,
         }: Run,
@@ -289,16 +388,21 @@ impl Cluster {
             } else {
                 (file + index) % self.files.len()
             };
-            self.report(machine, &state.records[machine], file, has_device)
+            self.report(machine, &state.records[machine], file, setting)
         };
         let reports: Vec<VoteReport> = members(ring).enumerate().map(report).collect();
-        let (had_quorum, first) = (evaluate(&reports).is_quorate(), reports[0].node);
+        let first = reports[0].node;
+        // Forgotten adjustments leave a ring with quorum by its files, which it has as long as corosync.
+        let tally = Tally::of(&reports);
+        let is_adjusted = tally.sets().iter().any(|set| set.adjustment().is_some());
+        let had_quorum = tally.verdict().is_quorate() && !(is_adjusted && action == Action::Reload);
         let mut ring_state = VoteState::new(reports);
         let reload = |machine| {
+            let role = self.role(machine, setting);
             (
-                node(machine),
+                node(role),
                 Change::Wish(Wish::of(&self.settings(
-                    machine,
+                    role,
                     &state.records[machine],
                     file,
                 ))),
@@ -307,6 +411,14 @@ impl Cluster {
         let changes = match action {
             Action::Reload => members(ring).map(reload).collect(),
             Action::Shrink => vec![(first, Change::Shrink)],
+            Action::Expect => vec![(first, Change::Force(Force::Temporary))],
+            Action::Votes => vec![(
+                first,
+                Change::Votes {
+                    node: first,
+                    votes: 3,
+                },
+            )],
             Action::Start => Vec::new(),
         };
         let mut keeps_quorum = ring_state.verdict().is_quorate();
@@ -324,12 +436,14 @@ impl Cluster {
             .map(latest_number);
         let before = versions.max().unwrap_or(0);
         let reports: Vec<_> = members(ring)
-            .map(|machine| self.report(machine, &state.records[machine], 0, true))
+            .map(|machine| self.report(machine, &state.records[machine], 0, WITH_DEVICE))
             .collect();
         let tally = Tally::of(&reports);
         let knows_device = tally.sets().iter().any(|set| set.rules().device_votes > 0);
         // Then no file gives the ring quorum, and it only learns. A broken rule may do more.
+        let settings = self.settings_in(state);
         if !knows_device
+            && settings.len() == 2
             && !tally.verdict().is_quorate()
             && self.is_founded
             && self.mutant.is_none()
@@ -337,9 +451,12 @@ impl Cluster {
             return;
         }
         let mut seen = HashSet::new();
-        let actions = [Action::Start, Action::Reload, Action::Shrink];
-        for (has_device, file, action) in product([false, true], 0..self.files.len(), actions) {
-            if has_device
+        let mut actions = vec![Action::Start, Action::Reload, Action::Shrink];
+        if self.has_operator {
+            actions.extend([Action::Expect, Action::Votes]);
+        }
+        for (setting, file, action) in product(settings, 0..self.files.len(), actions) {
+            if setting.has_device
                 && !knows_device
                 && self.files[file].device.is_none()
                 && action == Action::Start
@@ -348,11 +465,17 @@ impl Cluster {
             }
             let run = Run {
                 ring,
-                has_device,
+                setting,
                 file,
                 action,
             };
             let (has_cost_quorum, ring_state) = self.run(state, run);
+            // Force beside running nodes is outside the promise: see `force_steps`.
+            if matches!(action, Action::Expect | Action::Votes)
+                && ring_state.known().sets().any(|set| set.version.forced > 0)
+            {
+                continue;
+            }
             let changes = u8::try_from(latest_number(ring_state.known()) - before).expect("a few");
             let Some(changes_left) = state.changes_left.checked_sub(changes) else {
                 continue;
@@ -384,13 +507,20 @@ impl Cluster {
                 members(stored & !full).zip(ring_state.proposal().into_iter().cycle())
             {
                 let verdict = after
-                    .apply(node(machine), &Change::Stored(Arc::clone(proposal)))
+                    .apply(
+                        node(self.role(machine, run.setting)),
+                        &Change::Stored(Arc::clone(proposal)),
+                    )
                     .expect("a member");
                 has_cost_quorum |= !verdict.is_quorate();
             }
             let decided = KnownSets {
                 decided: after.known().decided.clone(),
-                pending: Vec::new(),
+                ..KnownSets::default()
+            };
+            let proposed = KnownSets {
+                is_remembered: false,
+                ..ring_state.known().clone()
             };
             for told in subsets(if decided.decided == ring_state.known().decided {
                 0
@@ -401,8 +531,7 @@ impl Cluster {
                     has_cost_quorum,
                     ..state.clone()
                 };
-                members(stored)
-                    .for_each(|machine| next.records[machine].known = ring_state.known().clone());
+                members(stored).for_each(|machine| next.records[machine].known = proposed.clone());
                 members(told).for_each(|machine| next.records[machine].known = decided.clone());
                 // Of the steps with one result, that with the fewest witnesses leaves most room for
                 // a full disk.
@@ -432,7 +561,7 @@ impl Cluster {
                 next.records[machine].known = known.clone();
                 let run = Run {
                     ring,
-                    has_device: false,
+                    setting: Setting::default(),
                     file: 0,
                     action: Action::Start,
                 };
@@ -445,6 +574,42 @@ impl Cluster {
                     },
                 );
             }
+        }
+    }
+
+    /// A ring without quorum is forced, with a file that changes nothing, and its members restart.
+    /// The promise holds again from then on.
+    fn force_steps(&self, state: &State, steps: &mut Steps) {
+        for (ring, file, ()) in product(subsets(self.all()).skip(1), 0..self.files.len(), [()]) {
+            let start =
+                |machine| self.start(machine, &state.records[machine], file, Setting::default());
+            let reports: Vec<_> = members(ring)
+                .map(|machine| start(machine).vote_report())
+                .collect();
+            let tally = Tally::of(&reports);
+            if tally.verdict().is_quorate() {
+                continue;
+            }
+            let mut next = state.clone();
+            for machine in members(ring) {
+                let mut votes = start(machine);
+                votes.assemble(reports.clone());
+                let verdict = votes.apply(reports[0].node, &Change::Force(Force::Temporary));
+                next.has_force_failed |= !verdict.is_ok_and(|verdict| verdict.is_quorate());
+                let is_known = |set: &Arc<VoterSet>| {
+                    set.force().is_some()
+                        && tally
+                            .sets()
+                            .iter()
+                            .any(|old| old.listed().is_like(&set.listed()))
+                };
+                if votes.own().known.sets().all(is_known) {
+                    next.records[machine].known = votes
+                        .stored_votes(ClusterId::default(), Duration::ZERO)
+                        .known;
+                }
+            }
+            steps.entry(next).or_insert(Cause::Force(ring));
         }
     }
 
@@ -500,28 +665,30 @@ impl Cluster {
 
     fn has_one_side(&self, state: &State) -> bool {
         // The machine that had the lost disk comes last.
-        let former = if let Some(Fault::Lost(machine, Some(record))) = &state.fault {
-            Some((*machine, record))
-        } else {
-            None
-        };
+        let former = state.twin();
         let machines: Vec<_> = state.records.iter().enumerate().chain(former).collect();
         let twins = former.map_or(Set::MAX, |(machine, _)| 1 << machine | 1 << self.machines);
         let all: Set = (1 << machines.len()) - 1;
-        // Files count only for blank nodes, which have the first one. With a broken rule they may
-        // count for all.
-        let files = if self.mutant.is_some() {
+        // Files count only for blank nodes, which have the first one, and beside an adjustment. With a
+        // broken rule they may count for all.
+        let settings = self.settings_in(state);
+        let files = if self.mutant.is_some() || settings.len() > 2 {
             self.files.len()
         } else {
             1
         };
         let reports = |has_device| -> Vec<Vec<VoteReport>> {
-            let with = |file| {
+            let settings = settings.iter().filter(|it| it.has_device == has_device);
+            let with = |(setting, file, ()): (&Setting, usize, ())| {
                 machines
                     .iter()
-                    .map(move |(machine, record)| self.report(*machine, record, file, has_device))
+                    .map(|(machine, record)| self.report(*machine, record, file, *setting))
+                    .collect()
             };
-            (0..files).map(|file| with(file).collect()).collect()
+            product(settings, 0..files, [()])
+                .into_iter()
+                .map(with)
+                .collect()
         };
         let reports = [reports(false), reports(true)];
         let mut verdicts = [[None; 2]; 64];
@@ -551,11 +718,11 @@ impl Cluster {
             })
     }
 
-    /// Or else the lost disk has quorum by itself, if need be with the device. Only an
-    /// administrator can know that it is gone.
-    fn has_quorum_together(&self, state: &State) -> bool {
+    /// Or else a machine that was replaced has quorum by itself, if need be with the device. Only an
+    /// administrator can know that it is gone. Otherwise no member lacks its vote for long.
+    fn has_quorum_together(&self, state: &State, setting: Setting) -> bool {
         let report = |machine, record: &StoredVotes| {
-            let report = self.report(machine, record, 0, true);
+            let report = self.report(machine, record, 0, setting);
             VoteReport {
                 device: Device {
                     master_wins: true,
@@ -571,21 +738,27 @@ impl Cluster {
             .map(|(machine, record)| report(machine, record))
             .collect();
         let lost_disk_wins = |set: &Arc<VoterSet>| {
-            let Some(Fault::Lost(machine, _)) = state.fault else {
+            let Some((machine, record)) = state.twin() else {
                 return false;
             };
             let known = KnownSets {
                 decided: Some(Arc::clone(set)),
                 pending: Vec::new(),
+                is_remembered: true,
             };
             evaluate(&[VoteReport {
                 known,
-                disk: DiskId(node(machine).into()),
-                ..reports[machine].clone()
+                ..report(machine, record)
             }])
             .is_quorate()
         };
-        evaluate(&reports).is_quorate() || Tally::of(&reports).sets().iter().any(lost_disk_wins)
+        let ring = VoteState::new(reports.clone());
+        let is_stuck = matches!(
+            ring.waiting(&reports[0].wish.file),
+            Some(votes::Obstacle::OthersCouldWin(_))
+        );
+        ring.verdict().is_quorate() && !is_stuck
+            || Tally::of(&reports).sets().iter().any(lost_disk_wins)
     }
 }
 
@@ -605,10 +778,10 @@ impl Model for Cluster {
             .collect();
         let reports: Vec<_> = founders
             .iter()
-            .map(|&machine| self.report(machine, &records[machine], 0, false))
+            .map(|&machine| self.report(machine, &records[machine], 0, Setting::default()))
             .collect();
         for &machine in &founders {
-            let mut votes = self.start(machine, &records[machine], 0);
+            let mut votes = self.start(machine, &records[machine], 0, Setting::default());
             votes.assemble(reports.clone());
             let proposal = votes
                 .vote_state()
@@ -627,6 +800,7 @@ impl Model for Cluster {
             fault: None,
             changes_left: self.changes,
             has_cost_quorum: false,
+            has_force_failed: false,
         }]
     }
 
@@ -639,6 +813,9 @@ impl Model for Cluster {
                     .for_each(|ring| self.ring_steps(state, ring, &mut steps));
             }
             self.learning_steps(state, &mut steps);
+            if self.has_operator {
+                self.force_steps(state, &mut steps);
+            }
             self.fault_steps(state, &mut steps);
         });
         actions.extend(
@@ -659,7 +836,16 @@ impl Model for Cluster {
                 mutant::with(cluster.mutant, || cluster.has_one_side(state))
             }),
             Property::always("all nodes together have quorum", |cluster: &Self, state| {
-                mutant::with(cluster.mutant, || cluster.has_quorum_together(state))
+                let mut settings = cluster
+                    .settings_in(state)
+                    .into_iter()
+                    .filter(|it| it.has_device);
+                mutant::with(cluster.mutant, || {
+                    settings.all(|it| cluster.has_quorum_together(state, it))
+                })
+            }),
+            Property::always("force gives quorum", |_, state: &State| {
+                !state.has_force_failed
             }),
             Property::always(
                 "no change ends the quorum of its ring",

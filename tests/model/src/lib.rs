@@ -4,8 +4,9 @@
 //! A state is what the nodes remember. In a step, any nodes form a ring, with or without the quorum
 //! device, and with any files: that covers edits, restarts and partitions. The ring may then reload
 //! another file, or shrink as with last man standing. It is cut at any moment, when any of its
-//! members have stored a proposal, and any know the decision. Once in a run, a disk is lost or
-//! fills up.
+//! members have stored a proposal, and any know the decision. Once in a run, a disk fills up, or a
+//! machine is reinstalled or replaced. Some searches add renumbering, votes that operators set, and
+//! force followed by restarts.
 //!
 //! Rings and files are not part of the state. Instead, each state is checked for all pairs of
 //! disjoint rings.

@@ -29,6 +29,36 @@ fn two_nodes_and_a_device() {
 }
 
 #[test]
+fn one_of_two_nodes_with_a_device_is_reinstalled() {
+    holds(
+        |changes| Cluster::of_pair_with_device(changes).with_fault(),
+        [1, 2, 2],
+    );
+}
+
+#[test]
+fn renumbering() {
+    let three = |changes| Cluster::of_three(changes).with_files(&[2, 3, 4]);
+    holds(
+        |changes| three(changes).with_renumbering().with_fault(),
+        [1, 2, 2],
+    );
+    let four = |changes| Cluster::of_four(changes).with_files(&[1]);
+    holds(|changes| four(changes).with_renumbering(), [1, 2, 2]);
+}
+
+#[test]
+fn votes_at_run_time_and_force_followed_by_restarts() {
+    let three = |changes| Cluster::of_three(changes).with_files(&[3, 4]);
+    holds(
+        |changes| three(changes).with_operator().with_fault(),
+        [1, 2, 2],
+    );
+    let four = |changes| Cluster::of_four(changes).with_files(&[]);
+    holds(|changes| four(changes).with_operator(), [1, 2, 3]);
+}
+
+#[test]
 fn four_nodes() {
     holds(|changes| Cluster::of_four(changes).with_fault(), [1, 2, 2]);
 }

@@ -73,6 +73,8 @@ enum Exit {
     PowerLoss,
     /// The others get a crash notice.
     Crash,
+    /// An orderly stop: the others hear of it, and the node stores the lease holders.
+    Stop,
 }
 
 struct Search {
@@ -205,7 +207,7 @@ impl State {
                 self.node(other).hear_of_end(ended);
             }
         }
-        self.nodes[node] = Arc::new(self.nodes[node].restarted(self.time));
+        self.nodes[node] = Arc::new(self.nodes[node].restarted(self.time, exit == Exit::Stop));
     }
 
     fn renewals(&self, steps: &mut Vec<Step>) {
@@ -289,7 +291,10 @@ impl Model for Search {
             }
             if left.faults > 0 {
                 steps.extend(node.is_operational().then_some(Step::GiveUp(index)));
-                steps.extend([Exit::PowerLoss, Exit::Crash].map(|exit| Step::Restart(index, exit)));
+                steps.extend(
+                    [Exit::PowerLoss, Exit::Crash, Exit::Stop]
+                        .map(|exit| Step::Restart(index, exit)),
+                );
             }
         }
     }

@@ -66,6 +66,9 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         | M::FileWinsAtStart
         | M::DeviceIsWitness
         | M::BlankDiskVotes
+        | M::ReplacedMachineIsOff
+        | M::ForceSurvivesRestart
+        | M::AdjustmentIgnored
         | M::ChangeWithoutQuorum
         | M::OneWitnessDecides
         | M::ProposalIgnored => {
@@ -149,7 +152,10 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
 }
 
 fn small_clusters_keep_one_quorate_side() {
-    for cluster in [Cluster::of_three(1), Cluster::of_pair_with_device(2)] {
+    for cluster in [
+        Cluster::of_three(1).with_operator(),
+        Cluster::of_pair_with_device(2),
+    ] {
         if let Some(violation) = model::check(cluster.with_twin()).violation {
             panic!("{violation}");
         }

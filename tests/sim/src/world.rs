@@ -548,7 +548,7 @@ impl World {
         if !self.is_manual {
             executive.ring_trace().switch_on();
         }
-        executive.restore(now, boot.ring_seq, self.nodes[index].disk.votes());
+        executive.restore(now, boot.ring_seq, self.nodes[index].disk.votes_for_start());
         self.propose_key(index, &mut executive);
         self.nodes[index].executive = Some(Box::new(executive));
         self.nodes[index].addresses = self.nodes[index].identity.addresses.clone();
@@ -579,6 +579,10 @@ impl World {
             return;
         }
         self.log(index, || format!("ends: {end:?}"));
+        if end == End::Left && self.nodes[index].disk_free <= self.now + Duration::from_secs(1) {
+            // The daemon waits so long for its last writes.
+            while self.nodes[index].disk.complete().is_some() {}
+        }
         self.nodes[index].disk.crash(&mut self.rng);
         self.nodes[index].stop();
         self.end_daemon(index, end);

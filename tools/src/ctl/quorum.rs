@@ -103,7 +103,12 @@ fn explanation_text(state: &NodeState, explanation: &Explanation) -> String {
         text.table(rows);
         return text.to_string();
     };
-    let sets = what_if::voter_sets(state);
+    let mut sets = what_if::voter_sets(state);
+    if quorum.is_adjusted {
+        for set in &mut sets {
+            *set = set.adjusted().into_owned().into();
+        }
+    }
     // Several sets are in force only during a change of the voters.
     if sets.len() > 1 {
         for set in &sets {

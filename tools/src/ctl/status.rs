@@ -104,6 +104,9 @@ pub(super) fn quorum_rows(state: &NodeState) -> Vec<Vec<Span>> {
     if let Some(reason) = quorum.and_then(|quorum| quorum.reason.as_ref()) {
         rows.push(field("Why", plain(reason)));
     }
+    if let Some(force) = quorum.and_then(|quorum| quorum.force) {
+        rows.push(field("Forced", Tone::Warning.of(force.warning())));
+    }
     if let Some(wait) = &state.ring.waits_for {
         rows.push(field("Pending", Tone::Warning.of(wait)));
     }

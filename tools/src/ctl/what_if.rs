@@ -10,7 +10,8 @@ use clap::Args;
 use corosync_client::admin::{self, NodeState, Quorum, QuorumOption};
 use serde::Serialize;
 use votes::{
-    Device, DiskId, KnownSets, Rules, Seat, Verdict, Version, VoteReport, VoterSet, Wish, evaluate,
+    Device, DiskId, KnownSets, Machine, Rules, Seat, Verdict, Version, VoteReport, VoterSet, Wish,
+    evaluate,
 };
 
 use crate::Failure;
@@ -306,7 +307,7 @@ impl<'a> Polling<'a> {
         let seats = state.nodes.iter().map(|(&node, listed)| Seat {
             node,
             votes: listed.votes.max(1),
-            disk: None,
+            holder: None,
         });
         let device = votes.device.clone().unwrap_or_default();
         let rules = Rules {
@@ -318,12 +319,17 @@ impl<'a> Polling<'a> {
         let file = files
             .into_iter()
             .next()
+            .or_else(|| Some(Arc::new(decided.as_ref()?.listed())))
             .unwrap_or_else(|| Arc::new(listed.expecting(votes.expected)));
         Ok(Self {
             state,
             votes,
             device,
-            known: KnownSets { decided, pending },
+            known: KnownSets {
+                decided,
+                pending,
+                is_remembered: votes.is_adjusted,
+            },
             file,
         })
     }
@@ -344,15 +350,17 @@ impl<'a> Polling<'a> {
         let is_configured = self.votes.device.is_some();
         let wait_for_all = self.votes.options.contains(&QuorumOption::WaitForAll);
         let has_vote = !self.votes.without_vote.contains(&node);
-        let mut sets = self.known.decided.iter().chain(&self.known.pending);
-        let disk = if has_vote {
-            sets.find_map(|set| set.seat(node)?.disk)
+        let holder = if has_vote {
+            self.known.sets().find_map(|set| set.seat(node)?.holder)
         } else {
             None
         };
         VoteReport {
             node,
-            disk: disk.unwrap_or(DiskId(0)),
+            machine: holder.unwrap_or(Machine {
+                disk: DiskId(0),
+                address: 0,
+            }),
             may_found: has_vote,
             is_joining: false,
             known: self.known.clone(),
@@ -361,7 +369,8 @@ impl<'a> Polling<'a> {
                 wait_for_all,
                 downscale_floor: None,
             },
-            is_overridden: false,
+            is_overridden: self.votes.is_adjusted && self.state.is_member(node),
+            given_votes: None,
             quorate,
             // A node that is not quorate must wait for all nodes again; see votequorum(5).
             is_waiting: wait_for_all && !quorate,

@@ -148,6 +148,7 @@ fn full_state() -> Value {
     });
     let quorum = json!({
         "cause": "majority", "reason": "text", "decisive": [1], "voter_sets": ["text"], "without_vote": [2],
+        "force": "temporary", "is_adjusted": true,
         "obstacle": "text", "options": ["two_node"],
         "device": {
             "model": "net", "name": "text", "arbiters": [{ "addresses": [address], "status": "votes", "round_trip_ms": 1 }],
@@ -283,7 +284,8 @@ fn commands_of_earlier_releases_are_read() {
         { "command": "restart", "node": 1 },
         { "command": "expect_pause", "node": 1, "seconds": 2 },
         { "command": "admit", "node": 1 },
-        { "command": "force_quorum" },
+        { "command": "force_quorum", "permanent": true },
+        { "command": "undo_force" },
         { "command": "cancel_restart" },
     ]);
     // The error lists all commands in backticks.

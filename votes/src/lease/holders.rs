@@ -264,6 +264,16 @@ impl LeaseHolders {
         *known = until.max(*known);
     }
 
+    /// The nodes that may still hold a lease if this one leaves now.
+    pub fn remaining(&self, now: Instant) -> BTreeSet<u32> {
+        let former = self.former.iter().filter(|(_, until)| now < **until);
+        let holders = self.members.keys().chain(former.map(|(member, _)| member));
+        holders
+            .filter(|member| self.ended.get(&member.node) != Some(&member.boot))
+            .map(|member| member.node.get())
+            .collect()
+    }
+
     /// The nodes outside the configuration whose leases may be valid.
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
         self.former

@@ -1,6 +1,10 @@
 //! The rule for changes: files, restarts, devices, lost and full disks, and force.
 
+mod runbooks;
+
 use super::*;
+
+const FORCE: Change = Change::Force(Force::Permanent);
 
 /// Nodes that are put into rings by hand.
 struct Cluster {
@@ -11,6 +15,8 @@ struct Cluster {
     full: Vec<u32>,
     ring: Vec<u32>,
     disks: u64,
+    /// The address of each node, if it is not the node id.
+    addresses: BTreeMap<u32, u32>,
 }
 
 impl Cluster {
@@ -22,6 +28,7 @@ impl Cluster {
             full: Vec::new(),
             ring: Vec::new(),
             disks: 0,
+            addresses: BTreeMap::new(),
         };
         cluster.start(&ids(options), options);
         cluster
@@ -41,14 +48,27 @@ impl Cluster {
             let history = self.records.get(&node).cloned().unwrap_or_default();
             self.nodes.insert(
                 node,
-                NodeVotes::new(file(options, node), history, DiskId(self.disks)),
+                NodeVotes::new(
+                    file(options, node),
+                    history,
+                    Machine {
+                        disk: DiskId(self.disks),
+                        address: *self.addresses.get(&node).unwrap_or(&node),
+                    },
+                ),
             );
             self.write(node);
         }
     }
 
-    /// Starts a node on a new machine.
+    /// Starts a node on a new machine, with another address.
     fn replace(&mut self, node: u32, options: &Options) {
+        self.addresses.insert(node, 100 + node);
+        self.reinstall(node, options);
+    }
+
+    /// Starts a node with an empty state directory.
+    fn reinstall(&mut self, node: u32, options: &Options) {
         self.records.remove(&node);
         self.start(&[node], options);
     }
@@ -365,7 +385,7 @@ fn the_device_is_no_witness() {
         (cluster.expected(), cluster.waiting()),
         (3, Some(Obstacle::OthersCouldWin(vec![2])))
     );
-    assert_eq!(cluster.send(&Change::Force), Ok(true));
+    assert_eq!(cluster.send(&FORCE), Ok(true));
     assert_eq!((cluster.expected(), cluster.waiting()), (1, None));
 }
 
@@ -393,7 +413,7 @@ fn all_nodes_together_have_quorum_with_new_state_directories() {
     for (count, lost) in [(2, &[2][..]), (3, &[1, 2]), (4, &[3, 4])] {
         let mut cluster = Cluster::of(&options(count));
         lost.iter()
-            .for_each(|node| cluster.replace(*node, &options(count)));
+            .for_each(|node| cluster.reinstall(*node, &options(count)));
         assert!(cluster.ring(&ids(&options(count))), "{count} nodes");
         assert_eq!(cluster.waiting(), None);
     }
@@ -408,7 +428,7 @@ fn new_machines_do_not_revive_the_voter_set_of_a_stale_node() {
     cluster.ring(&[1, 2, 4, 5, 6, 7]);
     [1, 2]
         .into_iter()
-        .for_each(|node| cluster.replace(node, &options(7)));
+        .for_each(|node| cluster.reinstall(node, &options(7)));
     assert!(cluster.ring(&[4, 5, 6, 7]) && !cluster.ring(&[1, 2, 3]));
 }
 
@@ -418,7 +438,7 @@ fn the_replaced_one_of_a_pair_with_a_device_may_still_run() {
     cluster.replace(2, &with_device());
     assert!(!cluster.ring(&[1, 2]) && cluster.ring_with_device(&[1, 2]));
     assert_eq!(cluster.waiting(), Some(Obstacle::OthersCouldWin(vec![2])));
-    assert_eq!(cluster.send(&Change::Force), Ok(true));
+    assert_eq!(cluster.send(&FORCE), Ok(true));
     assert!(cluster.ring_with_device(&[2]));
 }
 
@@ -431,7 +451,7 @@ fn the_device_does_not_help_a_blank_node_to_found_a_second_cluster() {
     cluster.replace(2, &with_device());
     assert!(cluster.ring(&[1, 3]) && !cluster.ring_with_device(&[2]));
     assert_eq!(cluster.waiting(), Some(Obstacle::NotFounded));
-    assert_eq!(cluster.send(&Change::Force), Ok(true));
+    assert_eq!(cluster.send(&FORCE), Ok(true));
 }
 
 #[test]
@@ -481,7 +501,7 @@ fn force_restores_quorum_in_one_step_and_ends_when_the_nodes_return() {
         ..options(5)
     };
     for change in [
-        Change::Force,
+        FORCE,
         Change::Expected(2),
         Change::Expected(3),
         Change::Votes { node: 1, votes: 3 },
@@ -492,19 +512,25 @@ fn force_restores_quorum_in_one_step_and_ends_when_the_nodes_return() {
         if let Change::Expected(expected) = change {
             assert_eq!(cluster.expected(), expected);
         }
-        cluster.start(&[1, 2], &waits);
+        cluster.start(&[2], &waits);
         assert!(
-            cluster.ring(&[1, 2]) || change == Change::Expected(3),
-            "{change:?} survives a restart"
+            cluster.ring(&[1, 2]),
+            "{change:?} survives the restart of one"
         );
         assert!(cluster.ring(&[1, 2, 3]));
-        assert_eq!(cluster.expected(), 3);
+        let given = if matches!(change, Change::Votes { .. }) {
+            2
+        } else {
+            0
+        };
+        assert_eq!(cluster.expected(), 3 + given);
         assert!(
             cluster.ring(&[1, 2]) && !cluster.ring(&[3, 4, 5]),
             "{change:?}"
         );
         assert!(cluster.ring(&[1, 2, 3, 4, 5]));
-        assert_eq!(cluster.expected(), 5);
+        assert_eq!(cluster.expected(), 5 + given);
+        assert_eq!(cluster.state().known().force(), None);
     }
 }
 
@@ -516,7 +542,7 @@ fn force_outranks_changes_that_only_the_absent_nodes_know() {
         .into_iter()
         .for_each(|expected| assert_eq!(cluster.send(&Change::Expected(expected)), Ok(true)));
     cluster.ring(&[1]);
-    assert_eq!(cluster.send(&Change::Force), Ok(true));
+    assert_eq!(cluster.send(&FORCE), Ok(true));
     assert!(cluster.ring(&[1, 2]));
 }
 
@@ -527,13 +553,10 @@ fn values_that_would_give_no_quorum_force_nothing() {
     let short = |total, quorum| Err(Obstacle::LosesQuorum { total, quorum }.into());
     assert_eq!(cluster.send(&Change::Expected(4)), short(2, 3));
     assert_eq!(
-        cluster.send(&Change::Votes { node: 1, votes: 2 }),
-        short(3, 4)
+        cluster.send(&Change::Votes { node: 1, votes: 1 }),
+        short(2, 3)
     );
-    assert_eq!(
-        cluster.send(&Change::Expected(6)),
-        Err(Obstacle::NoQuorum.into())
-    );
+    assert_eq!(cluster.send(&Change::Expected(6)), Ok(false));
     assert_eq!(cluster.send(&Change::Expected(5)), Ok(false));
 }
 
@@ -559,7 +582,8 @@ fn votes_of_an_operator_last_until_the_next_reload() {
         cluster.ring(&[1, 2, 3]);
         assert_eq!(cluster.expected(), 5);
         cluster.start(&[1, 2, 3], &options);
-        assert!(!cluster.ring(&[1, 2]) && cluster.ring(&[1, 2, 3]));
+        assert_eq!(cluster.ring(&[1, 2]), !tracking);
+        assert!(cluster.ring(&[1, 2, 3]));
         assert_eq!(
             cluster.expected(),
             if tracking { 5 } else { 3 },
@@ -585,13 +609,17 @@ fn a_reload_takes_no_quorum_from_the_last_men() {
         assert_eq!(cluster.send(&Change::Shrink), Ok(true));
     }
     assert!(cluster.reload(&options));
-    cluster.start(&[1, 2, 3, 4, 5], &options);
+    cluster.start(&[2, 3, 4, 5], &options);
     assert!(
         cluster.ring(&[1, 2]) && !cluster.ring(&[3, 4, 5]),
-        "nor does a restart"
+        "nor does the restart of one"
     );
-    assert!(cluster.ring(&[1, 2, 3]));
-    assert_eq!(cluster.expected(), 3);
+    cluster.start(&[1, 2], &options);
+    assert!(
+        !cluster.ring(&[1, 2]) && cluster.ring(&[2, 3, 4]),
+        "a cold start counts by the file"
+    );
+    assert_eq!(cluster.expected(), 5);
 }
 
 #[test]
@@ -661,7 +689,7 @@ fn a_survivor_without_votes_can_be_forced() {
     options.nodes[2].votes = 0;
     let mut cluster = Cluster::of(&options);
     cluster.ring(&[3]);
-    assert_eq!(cluster.send(&Change::Force), Ok(true));
+    assert_eq!(cluster.send(&FORCE), Ok(true));
     assert!(
         cluster.ring(&[1, 2, 3]) && !cluster.ring(&[3]),
         "until voters return"
@@ -673,14 +701,15 @@ fn a_partition_with_quorum_is_not_overruled_by_a_node_that_returns() {
     // Node 3 has missed that quorum was forced before.
     let mut cluster = Cluster::of(&options(3));
     cluster.ring(&[1]);
-    assert_eq!(cluster.send(&Change::Force), Ok(true));
+    assert_eq!(cluster.send(&FORCE), Ok(true));
     cluster.ring(&[1, 2]);
     cluster.start(&[1, 2], &options(3));
     cluster.ring(&[3]);
-    assert_eq!(cluster.send(&Change::Force), Ok(true));
+    assert_eq!(cluster.send(&FORCE), Ok(true));
     assert!(cluster.ring(&[1, 3]));
     cluster.start(&[1, 2, 3], &options(3));
-    assert!(!cluster.ring(&[1, 2]) && cluster.ring(&[1, 2, 3]));
+    assert!(!cluster.ring(&[1]) && !cluster.ring(&[3]));
+    assert!(cluster.ring(&[1, 2, 3]));
 
     // Node 1 has the record of a former cluster with the same name and key.
     let new = listing(&[1, 4, 5], &options(3));
@@ -715,7 +744,8 @@ fn a_cluster_is_the_same_until_its_name_or_both_its_key_and_its_nodes_change() {
 fn a_voter_set_is_read_as_it_is_written() {
     for text in [
         "version=0.0 expected=3 1:1 2:1 3:1",
-        "version=2.9 expected=9 device=2 master_wins=1 1:1:00000000000000ab 7:3",
+        "version=2.9 expected=9 device=2 master_wins=1 1:1:00000000000000ab:c 7:3",
+        "version=1.2 expected=3 adjusted=1,forced,2:0,3:0 1:1 2:1 3:1",
         "version=0.1 expected=2 two_node=1 1:1 2:1",
         "version=0.1 expected=2 tie_breaker=lowest 1:1 2:1",
         "version=0.1 expected=2 tie_breaker=highest 1:1 2:1",
@@ -734,6 +764,7 @@ fn a_voter_set_is_read_as_it_is_written() {
         "version=1 1:1",
         "version=0.1 1",
         "version=0.1 1:1:x",
+        "version=0.1 adjusted=1,x 1:1",
         "version=0.1 device=-1 1:1",
     ] {
         assert_eq!(
@@ -776,14 +807,14 @@ fn a_forced_voter_set_depends_on_no_device_and_no_absent_votes() {
     ] {
         let mut cluster = Cluster::of(&options);
         assert!(!cluster.ring(&[1]));
-        cluster.deliver(1, &Change::Force).expect("it is taken");
+        cluster.deliver(1, &FORCE).expect("it is taken");
         let forced = cluster
             .state()
             .known()
             .decided
             .as_ref()
             .expect("it is decided");
-        assert_eq!(forced.rules(), &Rules::default());
+        assert_eq!(forced.adjusted().rules(), &Rules::default());
     }
 }
 
@@ -802,7 +833,7 @@ fn a_new_ring_alone_changes_no_voter_set() {
 fn a_running_majority_outranks_all_changes_of_a_forced_node() {
     let mut cluster = Cluster::of(&options(3));
     cluster.ring(&[3]);
-    for change in [Change::Force, Change::Votes { node: 3, votes: 2 }] {
+    for change in [FORCE, Change::Votes { node: 3, votes: 2 }] {
         assert_eq!(cluster.send(&change), Ok(true));
     }
     cluster.start(&[3], &options(3));
@@ -828,11 +859,12 @@ fn a_decision_ends_the_proposals_of_its_version() {
     let set = |text: &str| Arc::new(text.parse::<VoterSet>().expect("valid"));
     let decided = KnownSets {
         decided: Some(set("version=0.2 1:1")),
-        pending: Vec::new(),
+        ..KnownSets::default()
     };
     let behind = KnownSets {
         decided: Some(set("version=0.1 1:1 2:1")),
         pending: vec![set("version=0.2 2:1")],
+        is_remembered: false,
     };
     assert_eq!(KnownSets::union([&decided, &behind].into_iter()), decided);
     assert_eq!(
@@ -948,7 +980,10 @@ fn the_longest_voter_set_fits_its_limit() {
         .map(|node| Seat {
             node,
             votes: 2_000_000,
-            disk: Some(DiskId(u64::MAX)),
+            holder: Some(Machine {
+                disk: DiskId(u64::MAX),
+                address: u32::MAX,
+            }),
         })
         .collect();
     let rules = Rules {
@@ -956,6 +991,12 @@ fn the_longest_voter_set_fits_its_limit() {
         ..Rules::default()
     };
     let bytes = VoterSet::new(seats, rules)
+        .and_then(|set| {
+            set.with_adjustment(Adjustment {
+                votes: nodes().map(|node| (node, 1_000_000)).collect(),
+                ..Adjustment::default()
+            })
+        })
         .expect("valid")
         .to_string()
         .len();

@@ -98,11 +98,12 @@ fn without_quorum_a_proposal_is_refused_before_it_is_stored_and_a_reload_is_not(
 }
 
 #[test]
-fn votes_that_cannot_take_effect_refuse_only_a_proposal_without_force() {
-    for (force, first) in [
-        (Some(false), "forget 1"),
-        (Some(true), "apply 1"),
-        (None, "apply 1"),
+fn votes_that_cannot_take_effect_refuse_a_change_unless_they_wait_or_are_forced() {
+    for (force, can_wait, first) in [
+        (Some(false), true, "forget 1"),
+        (Some(true), false, "apply 1"),
+        (None, true, "apply 1"),
+        (None, false, "forget 1"),
     ] {
         let mut cluster = Cluster::new();
         match force {
@@ -111,7 +112,10 @@ fn votes_that_cannot_take_effect_refuse_only_a_proposal_without_force() {
         }
         cluster.order();
         for number in 1..=3 {
-            let objection = Some("node 4 must return".to_owned());
+            let objection = Some(VotesObjection {
+                text: "node 4 must return".to_owned(),
+                can_wait,
+            });
             cluster.with(number, |changes, out| {
                 changes.handle_checked(
                     CheckId(1),

@@ -153,7 +153,8 @@ fn every_command_needs_its_right() {
             Right::Manage,
         ),
         (Command::Admit { node: 1 }, Right::Manage),
-        (Command::ForceQuorum, Right::Manage),
+        (Command::ForceQuorum { permanent: true }, Right::Manage),
+        (Command::UndoForce, Right::Manage),
         (
             Command::ReplaceConfig {
                 text: String::new(),

@@ -102,9 +102,15 @@ impl Roster {
         // vote. So a node or device whose votes do not count at the moment is reported with those
         // of the file.
         let seat = voter_set.seat(nodeid).or(settings.voter_set.seat(nodeid));
-        let votes = seat
+        let listed = seat
             .or(vote_report.wish.file.seat(nodeid))
             .map_or(0, |seat| seat.votes);
+        let counted = node.counted_set();
+        let adjusted = counted
+            .seat(nodeid)
+            .map(|seat| seat.votes)
+            .filter(|votes| *votes > 0);
+        let votes = adjusted.or(vote_report.given_votes).unwrap_or(listed);
         let listed_device_votes = settings
             .device
             .map(|device| device.votes)
@@ -113,7 +119,7 @@ impl Roster {
             nodeid,
             state,
             votes,
-            expected_votes: voter_set.expected(),
+            expected_votes: counted.expected(),
             highest_expected: verdict.expected,
             total_votes: verdict.total,
             quorum: verdict.quorum,

@@ -275,7 +275,7 @@ fn of_side<'a>(state: &'a VoteState, side: &Side) -> Tally<'a> {
 fn is_preferred(ring: &Situation<'_>, side: &Side, preferred: Option<NodeId>) -> bool {
     let votes = |node: u32| {
         ring.node
-            .voter_set()
+            .counted_set()
             .seat(node)
             .map_or(0, |seat| seat.votes)
     };

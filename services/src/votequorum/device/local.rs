@@ -258,6 +258,7 @@ mod tests {
             let (votes, timeout, sync_timeout) =
                 (1, DeviceSettings::TIMEOUT, DeviceSettings::SYNC_TIMEOUT);
             DeviceSettings {
+                server: None,
                 votes,
                 timeout,
                 sync_timeout,

@@ -15,6 +15,7 @@ pub(super) fn of(node: &NodeVotes) -> Stake {
         .pending
         .last()
         .map_or(node.voter_set(), |latest| latest);
+    let voter_set = own.known.counted(voter_set);
     let expected = u64::from(voter_set.expected());
     // A stake has room for 32,767 votes. More of them are scaled down, and rounded so that no ring
     // seems to have quorum that has none.
@@ -28,7 +29,7 @@ pub(super) fn of(node: &NodeVotes) -> Stake {
         0
     };
     let needed = if own.is_waiting {
-        2 * expected
+        2 * u64::from(voter_set.total()) + 2 * u64::from(device)
     } else {
         expected + 1
     };

@@ -56,6 +56,8 @@ pub(super) struct VoteStore {
     /// The longest lease that other nodes may hold if this node stops. An incarnation that finds no
     /// record expects the length that follows from the configuration file.
     lease: Duration,
+    /// What the last incarnation has stored as [`StoredVotes::lease_holders`].
+    former_holders: Option<BTreeSet<u32>>,
     /// The last address of each node that was listed, here or on a member.
     addresses: VoterAddresses,
     /// The nodes in the configuration.
@@ -75,13 +77,24 @@ impl VoteStore {
 
     /// Takes what earlier incarnations of this node have stored, and returns what of it counts in
     /// this cluster.
-    pub(super) fn restore(&mut self, history: VoteHistory) -> VoteHistory {
+    pub(super) fn restore(&mut self, mut history: VoteHistory) -> VoteHistory {
         self.spares_record = history != VoteHistory::FirstStart;
-        match &history {
+        match &mut history {
             VoteHistory::Stored(votes) if votes.cluster.is_same(self.cluster) => {
+                // With another node list, the ids may belong to other machines.
+                let has_same_nodes = votes.cluster.nodes == self.cluster.nodes;
+                self.former_holders = if has_same_nodes {
+                    votes.lease_holders.take()
+                } else {
+                    None
+                };
                 self.latest = Some(votes.clone());
+                // With a new key, this may be a new cluster on the same machines.
+                if votes.cluster.key != self.cluster.key {
+                    votes.forced = None;
+                }
                 self.spares_record = false;
-                self.decided_number = votes.known.decided_number();
+                self.decided_number = votes.counted().decided_number();
                 self.lease = self.lease.max(votes.lease);
                 let listed = std::mem::replace(&mut self.addresses, votes.addresses.clone());
                 self.list(listed);
@@ -178,12 +191,12 @@ impl VoteStore {
         holds: impl Fn(u32) -> bool,
         out: &mut Outbox,
     ) {
-        self.spares_record &= node.own().known == KnownSets::default();
         self.lease = self.lease.max(lease);
         let mut votes = node.stored_votes(self.cluster, self.lease);
+        self.spares_record &= *votes.counted() == KnownSets::default();
         let mut needed = BTreeMap::<NodeId, Addresses>::new();
         for (&(other, link), &address) in &self.addresses {
-            let is_voter = is_voter(&votes.known, other);
+            let is_voter = is_voter(votes.counted(), other);
             // Without quorum, a removed member only keeps out the voters that no longer know it.
             let is_member = node
                 .vote_state()
@@ -219,13 +232,32 @@ impl VoteStore {
         }
         out.push(Action::KeepPeers(needed));
         if !self.spares_record && self.latest.as_ref() != Some(&votes) {
-            self.latest = Some(votes.clone());
-            self.number += 1;
-            out.effect(Effect::StoreVotes {
-                record: RecordId(self.number),
-                votes: Box::new(votes),
-            });
+            self.store(votes, out);
         }
+    }
+
+    /// Writes the last record again, with the nodes that may still hold a lease.
+    pub(super) fn close(&mut self, lease_holders: BTreeSet<u32>, out: &mut Outbox) {
+        if let Some(mut votes) = self.latest.clone() {
+            votes.lease_holders = Some(lease_holders);
+            self.store(votes, out);
+        }
+    }
+
+    /// Whether the last incarnation may have renewed the lease of this node.
+    pub(super) fn may_have_renewed(&self, node: u32) -> bool {
+        self.former_holders
+            .as_ref()
+            .is_none_or(|holders| holders.contains(&node))
+    }
+
+    fn store(&mut self, votes: StoredVotes, out: &mut Outbox) {
+        self.latest = Some(votes.clone());
+        self.number += 1;
+        out.effect(Effect::StoreVotes {
+            record: RecordId(self.number),
+            votes: Box::new(votes),
+        });
     }
 
     /// This record is on stable storage, and replaces all earlier ones.
@@ -234,7 +266,7 @@ impl VoteStore {
         if self.stored == self.number
             && let Some(latest) = &self.latest
         {
-            self.decided_number = latest.known.decided_number();
+            self.decided_number = latest.counted().decided_number();
         }
     }
 
@@ -254,7 +286,7 @@ impl VoteStore {
         if let Some(latest) = &self.latest {
             assert_eq!(
                 latest.known,
-                node.own().known,
+                node.stored_votes(self.cluster, self.lease).known,
                 "the record lacks a voter set"
             );
         }
@@ -262,11 +294,7 @@ impl VoteStore {
 }
 
 fn is_voter(known: &KnownSets, node: u32) -> bool {
-    known
-        .decided
-        .iter()
-        .chain(&known.pending)
-        .any(|set| set.seat(node).is_some())
+    known.sets().any(|set| set.seat(node).is_some())
 }
 
 /// The nodes that have an address, and the addresses that have a node.

@@ -2,14 +2,17 @@
 
 use api::NodeEvent;
 use protocol::Instant;
-use votes::Obstacle;
+use votes::{NodeVotes, Obstacle};
 
 use crate::node::time_limits::INSTALL_MAX;
 
 /// The present obstacle.
 #[derive(Debug, Default)]
 pub(crate) struct WaitReport {
-    obstacle: Option<Obstacle>,
+    /// With the way out, and with the risk of split brain if there is one.
+    text: Option<String>,
+    /// New nodes have yet to join, and nothing is at risk.
+    is_harmless: bool,
     /// When it is reported, if it has not been yet.
     due: Option<Instant>,
 }
@@ -17,30 +20,35 @@ pub(crate) struct WaitReport {
 impl WaitReport {
     /// Records the present obstacle. Returns the event for one that is new and will not pass by
     /// itself.
-    pub(super) fn update(&mut self, now: Instant, obstacle: Option<Obstacle>) -> Option<NodeEvent> {
-        if obstacle != self.obstacle {
+    pub(super) fn update(&mut self, now: Instant, node: &NodeVotes) -> Option<NodeEvent> {
+        let Some((state, obstacle)) = node.vote_state().zip(node.waiting()) else {
+            *self = Self::default();
+            return None;
+        };
+        let mut text = votes::advice::explain(state, &obstacle);
+        let risk = votes::advice::split_brain_risk(state, &node.own().wish.file);
+        if let Some(risk) = risk {
+            text = format!("{text}; warning: {risk}");
+        }
+        if self.text.as_ref() != Some(&text) {
             // Every change passes through differing files and unfinished writes.
-            let may_pass = matches!(
-                obstacle,
-                Some(Obstacle::NotStored(_) | Obstacle::FilesDiffer(_))
-            );
-            self.due = obstacle
-                .as_ref()
-                .map(|_| if may_pass { now + INSTALL_MAX } else { now });
-            self.obstacle = obstacle;
+            let may_pass = matches!(obstacle, Obstacle::NotStored(_) | Obstacle::FilesDiffer(_));
+            *self = Self {
+                text: Some(text),
+                is_harmless: matches!(obstacle, Obstacle::NotJoined(_)) && risk.is_none(),
+                due: Some(if may_pass { now + INSTALL_MAX } else { now }),
+            };
         }
         self.handle_timeout(now)
     }
 
     /// Returns the event for an obstacle that has lasted.
     pub(super) fn handle_timeout(&mut self, now: Instant) -> Option<NodeEvent> {
-        self.due
-            .take_if(|due| *due <= now)
-            .and(self.obstacle.clone())
-            .map(|obstacle| NodeEvent::VotesWait {
-                reason: obstacle.to_string(),
-                awaits_join: matches!(obstacle, Obstacle::NotJoined(_)),
-            })
+        self.due.take_if(|due| *due <= now)?;
+        Some(NodeEvent::VotesWait {
+            reason: self.text.clone()?,
+            awaits_join: self.is_harmless,
+        })
     }
 
     /// When to call [`Self::handle_timeout`]. `Some` while a change is on its way.
@@ -49,10 +57,10 @@ impl WaitReport {
     }
 
     /// The obstacle that was reported.
-    pub(crate) fn reported(&self) -> Option<&Obstacle> {
+    pub(crate) fn reported(&self) -> Option<&str> {
         match self.due {
             Some(_) => None,
-            None => self.obstacle.as_ref(),
+            None => self.text.as_deref(),
         }
     }
 }

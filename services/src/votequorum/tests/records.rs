@@ -85,7 +85,7 @@ fn a_memory_that_cannot_be_read_is_missed_however_often_the_node_starts() {
             .disk
             .stored
             .as_ref()
-            .and_then(|votes| Some(votes.known.decided.as_ref()?.total())),
+            .and_then(|votes| Some(votes.known.decided.as_ref()?.adjusted().total())),
         Some(5)
     );
 }

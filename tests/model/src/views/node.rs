@@ -117,10 +117,12 @@ impl Node {
         }
     }
 
-    pub(super) fn restarted(&self, time: Duration) -> Self {
+    pub(super) fn restarted(&self, time: Duration, is_orderly: bool) -> Self {
         let boot = BootId(self.this.boot.0 + 1);
         let mut next = Self::start(Member { boot, ..self.this }, self.rate);
         let others = (0..NODES).map(id).filter(|node| *node != self.this.node);
+        let stored = self.holders.remaining(self.clock(time));
+        let others = others.filter(|node| !is_orderly || stored.contains(&node.get()));
         next.holders
             .assume(others, self.clock(time) + lease::with_margin(LEASE));
         next
@@ -271,6 +273,14 @@ static VOTES: LazyLock<[VoteReport; NODES]> = LazyLock::new(|| {
             ..Options::default()
         };
         let (settings, _) = options.check().expect("a valid file");
-        NodeVotes::new(settings, VoteHistory::FirstStart, DiskId(node.into())).vote_report()
+        NodeVotes::new(
+            settings,
+            VoteHistory::FirstStart,
+            votes::Machine {
+                disk: DiskId(node.into()),
+                address: 0,
+            },
+        )
+        .vote_report()
     })
 });

@@ -171,9 +171,15 @@ pub(crate) fn only_the_arbiters_of_the_voter_set_count() {
         ..Default::default()
     };
     let (settings, _) = options.check().expect("valid options");
-    let mut report =
-        votes::NodeVotes::new(settings, votes::VoteHistory::FirstStart, votes::DiskId(1))
-            .vote_report();
+    let mut report = votes::NodeVotes::new(
+        settings,
+        votes::VoteHistory::FirstStart,
+        votes::Machine {
+            disk: votes::DiskId(1),
+            address: 1,
+        },
+    )
+    .vote_report();
     let voters = "version=0.1 expected=3 device=1 arbiters=7 1:1:1 2:1:2"
         .parse()
         .expect("a voter set");

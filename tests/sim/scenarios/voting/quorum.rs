@@ -161,6 +161,59 @@ fn a_tie_breaker_that_starts_again_waits_until_the_word_of_the_other_has_ended()
     }
 }
 
+/// Three nodes with `token: 30000`, of which c was stopped in order.
+fn two_of_three_with_long_leases() -> World {
+    let timing = sim::world::Timing::compatible(Duration::from_secs(30));
+    let mut world = World::started(
+        seed!(),
+        ["a", "b", "c"],
+        Options {
+            timing,
+            ..options()
+        },
+    );
+    world.run_until_quorate(&["a", "b", "c"], Duration::from_secs(5));
+    world.leave("c");
+    world.run_until_rings(&[&["a", "b"]], Duration::from_secs(5));
+    world.run_for(Duration::from_secs(1));
+    world
+}
+
+#[test]
+fn after_an_orderly_stop_a_node_waits_only_for_the_leases_that_it_knew_of() {
+    let mut world = two_of_three_with_long_leases();
+    world.leave("b");
+    world.run_for(Duration::from_millis(500));
+    world.restart("b");
+    world.run_until_quorate(&["a", "b"], Duration::from_secs(2));
+
+    // Now c has a lease, and hears nothing of the stops.
+    world.restart("c");
+    world.run_until_quorate(&["a", "b", "c"], Duration::from_secs(5));
+    world.cut(["a", "b"], ["c"]);
+    ["a", "b"].iter().for_each(|name| world.leave(name));
+    world.run_for(Duration::from_secs(3));
+    ["a", "b"].iter().for_each(|name| world.restart(name));
+    world.run_for(Duration::from_secs(20));
+    assert!(world.is_quorate("c") && !world.is_quorate("a"));
+    world.run_until_quorate(&["a", "b"], Duration::from_secs(60));
+    world.check_invariants();
+}
+
+#[test]
+fn force_does_not_wait_for_the_leases_that_a_start_assumes() {
+    for members in [&["a"][..], &["a", "b"]] {
+        let mut world = two_of_three_with_long_leases();
+        ["a", "b"].iter().for_each(|name| world.crash(name));
+        members.iter().for_each(|name| world.restart(name));
+        world.run_for(Duration::from_secs(5));
+        assert!(!world.is_quorate("a"));
+        world.set_expected("a", members.len().try_into().expect("a few"));
+        world.run_until_quorate(members, Duration::from_secs(1));
+        world.check_invariants();
+    }
+}
+
 #[test]
 fn nodes_that_lose_power_together_do_not_forget_the_votes_that_an_operator_has_set() {
     assert!(!have_quorum_after_a_power_cut(false), "two of five votes");

@@ -38,11 +38,20 @@ impl Disk {
             .map_or(VoteHistory::FirstStart, VoteHistory::Stored)
     }
 
+    /// The same, and the lease holders of an orderly stop are erased, as by the daemon.
+    pub fn votes_for_start(&mut self) -> VoteHistory {
+        let history = self.votes();
+        if let Some(votes) = &mut self.votes {
+            votes.lease_holders = None;
+        }
+        history
+    }
+
     /// The voter sets that may be in force, as far as this disk knows.
     pub fn voter_sets(&self) -> impl Iterator<Item = &VoterSet> {
         self.votes
             .iter()
-            .flat_map(|votes| votes.known.decided.iter().chain(&votes.known.pending))
+            .flat_map(|votes| votes.counted().sets())
             .map(|set| &**set)
     }
 

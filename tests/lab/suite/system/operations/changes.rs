@@ -298,9 +298,16 @@ fn a_node_that_could_win_with_the_device_is_not_replaced_behind_its_back() {
     story.expect_whole(&[1, 2]);
     story.stop(&[2]);
     story.expect([Ring::quorate(&[1])]);
-    story.join(3, "node3", 1).succeeded();
-    story.start(&[3]);
-    story.start_device(&[3]);
+    // corosync-qdevice would withdraw its vote from one of three nodes.
+    let three = listing(THREE).device(1);
+    story.join(3, "node3", 1).failed();
+    story.edit(1, &three).refused("corosync-qdevice");
+    story.expect([Ring::quorate(&[1])]);
+    story.stop_device(&[1]);
+    story.stop(&[1]);
+    story.write(&[1, 3], &three);
+    story.start(&[1, 3]);
+    story.start_device(&[1, 3]);
     story.expect([Ring::quorate(&[1, 3])]);
     let answers = [
         story.run(1, "corosyncctl node remove node2"),
@@ -344,13 +351,11 @@ fn corosync_qdevice_keeps_voting_through_changes() {
     story.reload(&[1], &pair).succeeded();
     story.expect([Ring::quorate(&[1]).votes(2, 3).waits(false)]);
 
-    // The lost state directory could still win with the device, so a new one gets its vote only by
-    // force.
+    // A node that is reinstalled gets its vote without force.
     story.wipe(&[2]);
     story.start(&[2]);
-    story.expect([Ring::quorate(&[1, 2]).votes(2, 3).waits(true)]);
+    story.expect([Ring::quorate(&[1, 2]).votes(3, 3).waits(false)]);
     let mut second = Qdevice::start(&story.cluster, 2);
-    story.force_as_advised(1);
     story.expect([Ring::quorate(&[1, 2]).votes(3, 3).waits(false)]);
     assert!(first.is_running() && second.is_running());
 }

@@ -560,9 +560,16 @@ impl Administrator {
             let report = |this: &Self| this.issued.last().and_then(|last| last.report);
             self.wait_for(FORCE_MAX * 2, |this| !is_removal || report(this).is_some());
             let has_votes = members.iter().all(|member| self.has_votes(*member));
-            if !is_removal || report(self) != Some(Report::Applied) {
-                self.world.command(on, api::Command::ForceQuorum);
+            if is_removal && report(self) == Some(Report::Applied) {
+                let is_quorate =
+                    self.wait_for(FORCE_MAX, |this| this.world.quorate_in(on).is_some());
+                if !is_quorate && has_votes && self.members(on) == members {
+                    self.fail("force restores quorum", self.describe());
+                }
             }
+            // The members may restart before the other machines are switched on.
+            self.world
+                .command(on, api::Command::ForceQuorum { permanent: true });
             if self.wait_for(FORCE_MAX, |this| this.world.quorate_in(on).is_some()) {
                 self.wait(Duration::from_millis(200));
                 "applied"

@@ -292,6 +292,7 @@ impl Administrator {
     /// Whether these machines have half of the votes of a voter set on a machine's disk.
     fn has_half(&self, disk: usize, machines: &[usize]) -> bool {
         self.world.nodes()[disk].disk.voter_sets().any(|set| {
+            let set = set.adjusted();
             let voters = set
                 .seats()
                 .iter()

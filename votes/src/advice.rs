@@ -1,0 +1,71 @@
+//! What an administrator is told when quorum or a change is withheld.
+
+use std::{collections::BTreeSet, fmt::Write as _};
+
+use crate::{Obstacle, VoteState, VoterSet, obstacle::list};
+
+/// The obstacle and the way out, in one line.
+pub fn explain(state: &VoteState, obstacle: &Obstacle) -> String {
+    let mut text = obstacle.to_string();
+    if !obstacle.yields_to_force() {
+        return text;
+    }
+    let tally = state.tally();
+    let without_vote = tally.without_vote();
+    if !without_vote.is_empty() {
+        let _ = write!(
+            text,
+            "; no votes are stored for {} (new or reinstalled)",
+            list(&without_vote)
+        );
+    }
+    let absent: BTreeSet<u32> = tally
+        .sets()
+        .iter()
+        .flat_map(|set| tally.absent_from(set))
+        .collect();
+    let name = |node: u32| match state.member(node) {
+        Some(_) => format!("the machine that was node {node} before"),
+        None => format!("node {node}"),
+    };
+    if !absent.is_empty() {
+        let names: Vec<String> = absent.into_iter().map(name).collect();
+        let _ = write!(text, "; bring back {}", names.join(", "));
+    }
+    if matches!(
+        obstacle,
+        Obstacle::LosesQuorum { .. } | Obstacle::LosesDevice | Obstacle::TooFewStay
+    ) {
+        text += "; or take the change back";
+    }
+    format!("{text}; {}", how_to_force(state))
+}
+
+/// The commands that give the members quorum at once.
+pub fn how_to_force(state: &VoteState) -> String {
+    format!(
+        "if all absent machines are certainly powered off, run `corosyncctl quorum force` or \
+         `corosync-quorumtool -e {}`",
+        state.expected_min().unwrap_or(1)
+    )
+}
+
+/// How two partitions could have quorum while the votes of `file` wait, although they could not
+/// by that file.
+pub fn split_brain_risk(state: &VoteState, file: &VoterSet) -> Option<&'static str> {
+    let latest = state.known().latest()?;
+    if latest.rules().two_node && !file.rules().two_node {
+        return Some("two_node stays in effect until then, so only fencing prevents split brain");
+    }
+    let new = file
+        .seats()
+        .iter()
+        .filter(|seat| latest.seat(seat.node).is_none());
+    if new.map(|seat| seat.votes).sum::<u32>() > file.expected() / 2 {
+        return Some(
+            "the new nodes are a majority, and cause split brain if they reach only each other: \
+             start them one at a time, each after the last has joined",
+        );
+    }
+    None
+}

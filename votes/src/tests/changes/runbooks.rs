@@ -1,0 +1,270 @@
+//! Procedures that administrators know from corosync.
+
+use super::*;
+
+impl Cluster {
+    /// `corosync-cfgtool -R`. Returns whether the ring has quorum then.
+    fn reload_by_hand(&mut self, options: &Options) -> bool {
+        self.reload(options);
+        self.send(&Change::Reloaded).expect("it is taken")
+    }
+
+    /// Gives each machine another id, and restarts all. The other listed nodes are new machines.
+    fn renumber(&mut self, old_to_new: &[(u32, u32)], options: &Options) {
+        let records = std::mem::take(&mut self.records);
+        let addresses = self.addresses.clone();
+        self.addresses = ids(options)
+            .iter()
+            .map(|node| (*node, 200 + node))
+            .collect();
+        for (old, new) in old_to_new {
+            self.records.insert(*new, records[old].clone());
+            self.addresses
+                .insert(*new, *addresses.get(old).unwrap_or(old));
+        }
+        self.start(&ids(options), options);
+    }
+
+    fn force(&self) -> Option<Force> {
+        self.state().known().force()
+    }
+}
+
+/// Node 1 after `pvecm expected 1`.
+fn forced_alone(options: &Options) -> Cluster {
+    let mut cluster = Cluster::of(options);
+    assert!(!cluster.ring(&[1]));
+    assert_eq!(cluster.send(&Change::Expected(1)), Ok(true));
+    assert_eq!(
+        (cluster.expected(), cluster.force()),
+        (1, Some(Force::Temporary))
+    );
+    cluster
+}
+
+#[test]
+fn force_ends_with_a_restart_a_reload_or_an_undo() {
+    let mut cluster = forced_alone(&options(3));
+    cluster.start(&[1], &options(3));
+    assert!(!cluster.ring(&[1]) && cluster.ring(&[1, 3]));
+
+    for end in [Change::Reloaded, Change::UndoForce] {
+        let mut cluster = forced_alone(&options(3));
+        assert!(cluster.reload(&options(3)), "a command's reload keeps it");
+        assert_eq!(cluster.send(&end), Ok(false));
+        assert_eq!(
+            (cluster.expected(), cluster.force(), cluster.waiting()),
+            (3, None, None)
+        );
+        assert_eq!(
+            cluster.send(&Change::Expected(1)),
+            Ok(true),
+            "it can be repeated"
+        );
+    }
+}
+
+#[test]
+fn a_force_that_has_ended_outranks_no_later_change() {
+    for end in [None, Some(Change::Reloaded), Some(Change::UndoForce)] {
+        let mut cluster = forced_alone(&options(3));
+        if end == Some(Change::UndoForce) {
+            assert_eq!(cluster.send(&FORCE), Ok(true));
+            cluster.start(&[1], &options(3));
+            cluster.ring(&[1]);
+        }
+        match end {
+            Some(end) => assert_eq!(cluster.send(&end), Ok(false)),
+            None => cluster.start(&[1], &options(3)),
+        }
+        cluster.ring(&[2, 3]);
+        assert_eq!(cluster.send(&Change::Votes { node: 3, votes: 5 }), Ok(true));
+        cluster.start(&[2], &options(3));
+        assert!(cluster.ring(&[3]) && !cluster.ring(&[1, 2]));
+        assert_eq!(cluster.state().verdict().reason, Reason::AbsentMayWin);
+    }
+}
+
+#[test]
+fn permanent_force_lasts_until_it_is_undone() {
+    let mut cluster = forced_alone(&options(3));
+    assert_eq!(cluster.send(&FORCE), Ok(true));
+    cluster.start(&[1], &options(3));
+    assert!(cluster.ring(&[1]) && cluster.reload_by_hand(&options(3)));
+    assert_eq!(cluster.force(), Some(Force::Permanent));
+    assert_eq!(cluster.send(&Change::UndoForce), Ok(false));
+    cluster.start(&[1], &options(3));
+    assert!(!cluster.ring(&[1]) && cluster.ring(&[1, 2]));
+    assert_eq!((cluster.expected(), cluster.force()), (3, None));
+}
+
+#[test]
+fn a_member_that_restarts_learns_the_force_from_one_that_runs() {
+    let mut cluster = forced_alone(&options(5));
+    assert!(cluster.ring(&[1, 2]));
+    for node in [1, 2] {
+        cluster.start(&[node], &options(5));
+        assert!(!cluster.ring(&[node]) && cluster.ring(&[1, 2]));
+    }
+}
+
+#[test]
+fn a_file_that_is_reloaded_under_force_stays() {
+    let mut cluster = forced_alone(&options(5));
+    assert!(!cluster.reload_by_hand(&options(3)));
+    cluster.start(&[1, 2], &options(3));
+    assert!(!cluster.ring(&[1]) && cluster.ring(&[1, 2]));
+
+    let mut cluster = forced_alone(&options(3));
+    assert!(cluster.reload_by_hand(&options(1)));
+    cluster.start(&[1], &options(1));
+    assert!(cluster.ring(&[1]));
+    assert_eq!(cluster.force(), None);
+}
+
+#[test]
+fn another_majority_has_quorum_when_the_forced_node_fails() {
+    let mut cluster = forced_alone(&options(3));
+    assert!(cluster.ring(&[1, 2]) && !cluster.ring(&[1]) && cluster.ring(&[2, 3]));
+}
+
+#[test]
+fn the_device_keeps_its_vote_for_its_return() {
+    let mut cluster = Cluster::of(&with_device());
+    assert_eq!(cluster.send(&Change::Expected(2)), Ok(true));
+    assert!(cluster.ring_with_device(&[2]));
+
+    let mut cluster = forced_alone(&with_device());
+    assert!(cluster.ring(&[1, 2]) && cluster.ring_with_device(&[2]));
+}
+
+#[test]
+fn the_advised_expected_votes_end_each_wait() {
+    let four = Cluster::of(&options(4));
+    let mut reinstalled = Cluster::of(&options(3));
+    reinstalled.reinstall(2, &options(3));
+    let mut replaced = Cluster::of(&with_device());
+    replaced.replace(2, &with_device());
+    for (mut cluster, file, expected) in [
+        (four, options(2), 2),
+        (reinstalled, options(3), 2),
+        (replaced, with_device(), 3),
+    ] {
+        cluster.start(&[1, 2], &file);
+        cluster.ring_with_device(&[1, 2]);
+        let advice = advice::explain(cluster.state(), &cluster.waiting().expect("it waits"));
+        assert!(advice.ends_with(&format!("-e {expected}`")), "{advice}");
+        assert_eq!(cluster.send(&Change::Expected(expected)), Ok(true));
+        assert_eq!(cluster.waiting(), None);
+        cluster.start(&[1, 2], &file);
+        assert!(cluster.ring(&[1, 2]), "{advice}");
+    }
+}
+
+#[test]
+fn the_listed_expected_votes_end_no_wait_for_all() {
+    let mut cluster = Cluster::of(&pair());
+    cluster.start(&[1], &pair());
+    cluster.ring(&[1]);
+    assert_eq!(cluster.send(&Change::Expected(2)), Ok(false));
+    assert_eq!(cluster.send(&Change::Expected(1)), Ok(true));
+    cluster.start(&[1], &pair());
+    assert!(!cluster.ring(&[1]));
+}
+
+#[test]
+fn waiting_for_all_does_not_wait_for_the_device() {
+    let options = Options {
+        wait_for_all: Some(true),
+        ..with_device()
+    };
+    let mut cluster = Cluster::of(&options);
+    cluster.start(&[1, 2], &options);
+    assert!(!cluster.ring_with_device(&[1]) && cluster.ring(&[1, 2]));
+}
+
+#[test]
+fn a_reinstalled_node_gets_its_vote_beside_a_device() {
+    for count in [2, 3] {
+        let options = Options {
+            device: Some(DeviceOptions::default()),
+            ..options(count)
+        };
+        let mut cluster = Cluster::of(&options);
+        cluster.reinstall(2, &options);
+        assert!(cluster.ring(&ids(&options)));
+        assert_eq!(cluster.waiting(), None);
+        assert!(cluster.ring_with_device(&[2]));
+    }
+}
+
+#[test]
+fn a_reinstalled_node_and_one_that_never_ran_count_when_all_are_there() {
+    let mut cluster = Cluster::blank(&options(3));
+    cluster.ring(&[1, 2]);
+    cluster.reinstall(2, &options(3));
+    assert!(!cluster.ring(&[1, 2]) && cluster.ring(&[1, 2, 3]));
+}
+
+#[test]
+fn a_seat_follows_its_machine_to_another_id() {
+    let mut cluster = Cluster::of(&options(3));
+    cluster.renumber(&[(1, 1), (2, 3), (3, 4)], &options(4));
+    assert!(!cluster.ring(&[1, 2]) && cluster.ring(&[1, 2, 3, 4]));
+    assert_eq!(
+        (cluster.state().verdict().total, cluster.waiting()),
+        (4, None)
+    );
+    cluster.renumber(&[(1, 1), (3, 2), (4, 3)], &options(3));
+    assert!(cluster.ring(&[1, 2, 3]) && cluster.ring(&[2, 3]));
+}
+
+#[test]
+fn a_new_node_from_the_image_of_another_does_not_have_its_vote() {
+    let mut cluster = Cluster::of(&options(3));
+    cluster.records.insert(4, cluster.records[&3].clone());
+    cluster.start(&[1, 2, 3, 4], &options(4));
+    assert!(!cluster.ring(&[1, 4]) && cluster.ring(&[1, 2, 3, 4]));
+    assert!(cluster.ring(&[1, 3, 4]) && !cluster.ring(&[1, 4]));
+}
+
+#[test]
+fn a_change_that_waits_warns_of_split_brain() {
+    for (before, count, is_risky) in [
+        (pair(), 3, true),
+        (options(1), 3, true),
+        (options(1), 2, false),
+        (options(3), 5, false),
+    ] {
+        let mut cluster = Cluster::of(&before);
+        cluster.reload(&options(count));
+        let risk = advice::split_brain_risk(cluster.state(), &settings(&options(count)).voter_set);
+        assert_eq!(risk.is_some(), is_risky, "{before:?} to {count}");
+    }
+}
+
+#[test]
+fn a_file_must_not_cost_a_vote_of_qdevice_that_is_needed() {
+    let served = |count, id| {
+        let server = Some(DeviceServer {
+            id,
+            needs_half: true,
+        });
+        let device = Some(DeviceOptions {
+            votes: Some(1),
+            server,
+            ..DeviceOptions::default()
+        });
+        Options {
+            device,
+            ..options(count)
+        }
+    };
+    let mut cluster = Cluster::of(&served(2, 1));
+    for (members, refused) in [(&[1, 2][..], [false; 3]), (&[1], [false, true, true])] {
+        cluster.ring_with_device(members);
+        let files = [served(2, 1), served(3, 1), served(2, 2)];
+        let obstacles = files.map(|next| cluster.nodes[&1].device_obstacle(&settings(&next)));
+        assert_eq!(obstacles.map(|it| it.is_some()), refused);
+    }
+}
