@@ -206,13 +206,20 @@ fn addresses(daemon: &Daemon, nodeid: &str, json: bool) -> Result<u8, Failure> {
 fn reload(daemon: &Daemon) -> Result<u8, Failure> {
     let cfg = connect(daemon)?;
     writeln!(io::stdout(), "Reloading corosync.conf...")?;
+    if let Ok(Some(force)) = daemon
+        .cmap()
+        .and_then(|map| crate::node_list::text(&map, "runtime.quorum.forced"))
+        && !force.is_empty()
+    {
+        crate::say(&format!("Before this reload: {force}"));
+    }
     cfg.reload().map_err(|error| {
         let mut refused = failure(daemon, "Could not reload configuration", &error);
         match error {
             Error::Service(CsError::Interrupt) => {
                 refused.message += "\nOther nodes may have applied it: reload again.";
             }
-            Error::Service(CsError::InvalidParam) => {
+            Error::Service(CsError::InvalidParam | CsError::FailedOperation) => {
                 // Without the reasons, this is the message of corosync's tool.
                 let refusals = daemon.cmap().and_then(|map| last_reload::refusals(&map));
                 let reasons = list_rejections(&refusals.unwrap_or_default());

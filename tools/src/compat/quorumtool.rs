@@ -12,7 +12,7 @@ use std::{
 };
 
 use clap::Parser;
-use corosync_client::{quorum, votequorum};
+use corosync_client::{CsError, Error, quorum, votequorum};
 
 use self::{
     collect::Services,
@@ -49,7 +49,8 @@ struct Options {
     /// Change the expected votes of the cluster.
     ///
     /// The daemon refuses a value that is lower than the votes that are present, or with which this
-    /// partition would not be quorate.
+    /// partition would not be quorate. Fewer votes than the file lists force quorum, until the next
+    /// reload or restart.
     #[arg(short, value_name = "VOTES", allow_hyphen_values = true, overrides_with_all = ACTIONS)]
     expected: Option<String>,
 
@@ -93,8 +94,8 @@ struct Options {
 
     /// Print JSON.
     ///
-    /// With -s and -m, it is an object with `provider`, `nodeid`, `ring_id`, `quorate`,
-    /// `votequorum`, `qdevice` and `members`. With -l, it is an array of members.
+    /// With -s and -m, it is an object with `provider`, `nodeid`, `ring_id`, `quorate`, `forced`,
+    /// `waiting`, `votequorum`, `qdevice` and `members`. With -l, it is an array of members.
     #[arg(long)]
     json: bool,
 
@@ -234,7 +235,7 @@ fn set_expected(daemon: &Daemon, services: &Services, votes: u32) -> Result<u8, 
     let votequorum = services.votequorum("expected votes")?;
     votequorum.set_expected(votes).map_err(|error| {
         let message = format!("Unable to set expected votes: {}", error.code());
-        daemon.failure(message, &error)
+        refused(daemon, services, message, &error)
     })?;
     Ok(0)
 }
@@ -246,9 +247,19 @@ fn set_votes(daemon: &Daemon, services: &Services, nodeid: u32, votes: u32) -> R
             "Unable to set votes {votes} for nodeid: {nodeid}: {}",
             error.code()
         );
-        daemon.failure(message, &error)
+        refused(daemon, services, message, &error)
     })?;
     Ok(0)
+}
+
+/// The message of corosync's tool, followed by the daemon's reason.
+fn refused(daemon: &Daemon, services: &Services, mut message: String, error: &Error) -> Failure {
+    if error.code() == CsError::InvalidParam
+        && let Some(reason) = services.text("refusal")
+    {
+        message = format!("{message}\n{reason}");
+    }
+    daemon.failure(message, error)
 }
 
 /// Unregisters the quorum device. Does nothing if none is registered.

@@ -112,6 +112,9 @@ impl Services {
             .as_ref()
             .is_some_and(|own| own.flags.contains(InfoFlags::QDEVICE_CAST_VOTE));
         let mut device = votes.as_ref().and_then(|own| device_in(own, casts));
+        // libvotequorum reports the listed votes of these, because corosync-qdevice insists on that.
+        let without_vote = self.text("without_vote").unwrap_or_default();
+        let has_vote = |node: u32| without_vote.split(' ').all(|word| word.parse() != Ok(node));
         let mut list = Vec::new();
         for &nodeid in members {
             let info = match &self.votequorum {
@@ -122,7 +125,10 @@ impl Services {
             device = device.or_else(|| device_in(info.as_ref()?, casts));
             list.push(Member {
                 nodeid,
-                votes: info.as_ref().map_or(0, |info| info.votes),
+                votes: match &info {
+                    Some(info) if has_vote(nodeid) => info.votes,
+                    _ => 0,
+                },
                 flags: info.map_or(InfoFlags::default(), |info| info.flags),
                 node: configured
                     .get(&nodeid)
@@ -131,7 +137,15 @@ impl Services {
                 is_local: nodeid == self.local,
             });
         }
+        if let Some(device) = &mut device
+            && device.casts
+            && let Ok(cmap::Value::U32(counted)) = self.cmap.get("runtime.quorum.device_votes")
+        {
+            device.cast = counted;
+        }
         Ok(Report {
+            forced: self.text("forced"),
+            waiting: self.text("pending").or_else(|| self.text("waiting")),
             provider: self.provider.clone(),
             local: self.local,
             ring,
@@ -146,6 +160,12 @@ impl Services {
             }),
             members: list,
         })
+    }
+
+    /// A text below `runtime.quorum`, unless it is empty.
+    pub(crate) fn text(&self, name: &str) -> Option<String> {
+        let text = node_list::text(&self.cmap, &format!("runtime.quorum.{name}")).ok()?;
+        text.filter(|text| !text.is_empty())
     }
 
     /// Replaces host names in the node list by the addresses that the daemon uses.
@@ -179,6 +199,7 @@ fn device_in(info: &votequorum::Info, casts: bool) -> Option<Device> {
     is_registered.then_some(Device {
         name,
         votes: info.qdevice_votes,
+        cast: if casts { info.qdevice_votes } else { 0 },
         casts,
     })
 }

@@ -18,6 +18,10 @@ pub(crate) struct Report {
     pub(crate) local: u32,
     pub(crate) ring: RingId,
     pub(crate) quorate: bool,
+    /// The force that is in effect.
+    pub(crate) forced: Option<String>,
+    /// Why quorum or the votes of the file are withheld, and the way out.
+    pub(crate) waiting: Option<String>,
     /// `None` without a quorum provider.
     pub(crate) votes: Option<Votes>,
     /// The quorum device that is registered on this node, or else on another member.
@@ -42,6 +46,8 @@ pub(crate) struct Device {
     pub(crate) votes: u32,
     /// Whether it votes for this node.
     pub(crate) casts: bool,
+    /// How many of its votes count now.
+    pub(crate) cast: u32,
 }
 
 /// A member of the ring.
@@ -130,6 +136,13 @@ impl Report {
             }
             writeln!(out)?;
         }
+        // pcs takes all lines after the next heading for nodes, and any text on stderr for a failure.
+        if let Some(forced) = &self.forced {
+            writeln!(out, "Forced:           {forced}")?;
+        }
+        if let Some(waiting) = &self.waiting {
+            writeln!(out, "Waiting:          {waiting}")?;
+        }
         self.print_members(out, style)
     }
 
@@ -157,11 +170,17 @@ impl Report {
                 names(&member.node, style).join(", ")
             )?;
         }
-        if let Some(Device { name, votes, casts }) = &self.device {
-            let (cast, rest) = if *casts {
-                (*votes, String::new())
+        if let Some(Device {
+            name,
+            votes,
+            casts,
+            cast,
+        }) = &self.device
+        {
+            let rest = if *casts && cast == votes {
+                String::new()
             } else {
-                (0, format!(" (votes {votes})"))
+                format!(" (votes {votes})")
             };
             writeln!(
                 out,
@@ -180,6 +199,8 @@ impl Report {
             "nodeid": self.local,
             "ring_id": {"nodeid": self.ring.nodeid, "seq": self.ring.seq},
             "quorate": self.quorate,
+            "forced": self.forced,
+            "waiting": self.waiting,
             "members": self.json_members(style),
         });
         if let Some(votes) = &self.votes {
@@ -297,6 +318,8 @@ mod tests {
             is_local: nodeid == 1,
         };
         Report {
+            forced: None,
+            waiting: None,
             provider: Some("corosync_votequorum".to_owned()),
             local: 1,
             ring: RingId { nodeid: 1, seq: 13 },
@@ -359,6 +382,7 @@ mod tests {
             name: "Qdevice".to_owned(),
             votes: 1,
             casts: false,
+            cast: 0,
         });
         report.members[0].flags = InfoFlags(64 + 128 + 2);
         let text = printed(&report, &Style::default());
@@ -369,6 +393,7 @@ mod tests {
             name: "Qdevice".to_owned(),
             votes: 1,
             casts: true,
+            cast: 1,
         });
         let text = printed(&report, &Style::default());
         assert!(
