@@ -43,6 +43,26 @@ pub(super) fn check(timeline: &Timeline<'_>, known: &[&Problem], found: &mut Fou
              on all: systemctl start corosync",
         );
     }
+    if let Some(force) = local.quorum.as_ref().and_then(|it| it.force) {
+        let has_rival = local
+            .arbiters()
+            .iter()
+            .any(|it| it.status == ArbiterStatus::Taken);
+        if has_rival {
+            let text = "quorum is forced, and an arbiter votes for another partition: both may have quorum";
+            found.add(Critical, Cause::QuorumForced, [], text).remedy(
+                Investigate,
+                "on one side: power off, or corosyncctl quorum force --undo",
+            );
+        } else {
+            found
+                .add(Warning, Cause::QuorumForced, [], force.warning())
+                .remedy(
+                    Investigate,
+                    "bring back or remove the absent nodes, or: corosyncctl quorum force --undo",
+                );
+        }
+    }
     if let Some(obstacle) = local.quorum.as_ref().and_then(|it| it.obstacle.as_ref()) {
         let text = format!("a change of the voters is waiting: {obstacle}");
         found
