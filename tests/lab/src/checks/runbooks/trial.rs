@@ -212,6 +212,15 @@ impl<'a> Player<'a> {
         partition: &Partition,
     ) -> Result<Vec<Partition>, Ending> {
         let worse = |symptom| Ending::Worse(symptom, partition.to_string());
+        // Nodes keep their quorum while new ones have not joined: see "Outside the promise" in
+        // `docs/reference/guarantees.md`. That is worse than corosync, so it needs the warning.
+        let warning = partition.ours.waiting.as_deref().unwrap_or_default();
+        if symptom == Symptom::SplitBrain && warning.contains("before joining the ring; warning:") {
+            self.trial.remarks.push(format!(
+                "ends in a SPLIT BRAIN that was warned of: {warning}"
+            ));
+            return Err(Ending::Holds);
+        }
         if !matches!(symptom, Symptom::NoQuorum | Symptom::FewerVotes) {
             return Err(worse(symptom));
         }
