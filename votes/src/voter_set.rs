@@ -218,7 +218,8 @@ impl VoterSet {
         let expected_of_device = adjustment.expected.saturating_sub(set.total());
         let device_votes_max = expected_of_device.max(set.total() - 1);
         set.rules.device_votes = set.rules.device_votes.min(device_votes_max);
-        set.rules.master_wins &= set.rules.device_votes > 0;
+        // With other votes, some nodes could have a majority beside the one that the device chooses.
+        set.rules.master_wins &= set.rules.device_votes > 0 && adjustment.votes.is_empty();
         Ok(set.expecting(adjustment.expected))
     }
 

@@ -395,7 +395,23 @@ impl Cluster {
         // Forgotten adjustments leave a ring with quorum by its files, which it has as long as corosync.
         let tally = Tally::of(&reports);
         let is_adjusted = tally.sets().iter().any(|set| set.adjustment().is_some());
-        let had_quorum = tally.verdict().is_quorate() && !(is_adjusted && action == Action::Reload);
+        // So does a reinstalled node that is needed, until its seat is stored.
+        let is_seated = |set: &Arc<VoterSet>| {
+            set.seats()
+                .iter()
+                .filter_map(|seat| seat.holder)
+                .any(|it| it.disk == NEW_DISK)
+        };
+        let needs_reinstalled = || {
+            !self.has_twin
+                && !tally.sets().iter().all(is_seated)
+                && !tally
+                    .only(|it| it.machine.disk != NEW_DISK)
+                    .verdict()
+                    .is_quorate()
+        };
+        let had_quorum = tally.verdict().is_quorate()
+            && !((is_adjusted || needs_reinstalled()) && action == Action::Reload);
         let mut ring_state = VoteState::new(reports);
         let reload = |machine| {
             let role = self.role(machine, setting);

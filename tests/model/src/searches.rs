@@ -59,6 +59,15 @@ fn votes_at_run_time_and_force_followed_by_restarts() {
 }
 
 #[test]
+fn votes_at_run_time_beside_a_device_that_decides_alone() {
+    let three = |changes| Cluster::of_three(changes).with_files(&[4, 5]);
+    holds(
+        |changes| three(changes).with_operator().with_twin(),
+        [1, 1, 2],
+    );
+}
+
+#[test]
 fn four_nodes() {
     holds(|changes| Cluster::of_four(changes).with_fault(), [1, 2, 2]);
 }

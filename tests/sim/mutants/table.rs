@@ -152,8 +152,10 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
 }
 
 fn small_clusters_keep_one_quorate_side() {
+    let operated = Cluster::of_three(1).with_files(&[]).with_operator();
     for cluster in [
-        Cluster::of_three(1).with_operator(),
+        operated,
+        Cluster::of_three(1),
         Cluster::of_pair_with_device(2),
     ] {
         if let Some(violation) = model::check(cluster.with_twin()).violation {
