@@ -305,7 +305,7 @@ fn a_node_that_could_win_with_the_device_is_not_replaced_behind_its_back() {
     story.expect([Ring::quorate(&[1])]);
     story.stop_device(&[1]);
     story.stop(&[1]);
-    story.write(&[1, 3], &three);
+    story.write(THREE, &three);
     story.start(&[1, 3]);
     story.start_device(&[1, 3]);
     story.expect([Ring::quorate(&[1, 3])]);
