@@ -34,7 +34,10 @@ pub fn explain(state: &VoteState, obstacle: &Obstacle) -> String {
     }
     if matches!(
         obstacle,
-        Obstacle::LosesQuorum { .. } | Obstacle::LosesDevice | Obstacle::TooFewStay
+        Obstacle::LosesQuorum { .. }
+            | Obstacle::LosesDevice
+            | Obstacle::TooFewStay
+            | Obstacle::NewNodesCouldWin(_)
     ) {
         text += "; or take the change back";
     }
@@ -54,18 +57,7 @@ pub fn how_to_force(state: &VoteState) -> String {
 /// by that file.
 pub fn split_brain_risk(state: &VoteState, file: &VoterSet) -> Option<&'static str> {
     let latest = state.known().latest()?;
-    if latest.rules().two_node && !file.rules().two_node {
-        return Some("two_node stays in effect until then, so only fencing prevents split brain");
-    }
-    let new = file
-        .seats()
-        .iter()
-        .filter(|seat| latest.seat(seat.node).is_none());
-    if new.map(|seat| seat.votes).sum::<u32>() > file.expected() / 2 {
-        return Some(
-            "the new nodes are a majority, and cause split brain if they reach only each other: \
-             start them one at a time, each after the last has joined",
-        );
-    }
-    None
+    let is_waiting = latest.rules().two_node && !file.rules().two_node;
+    is_waiting
+        .then_some("two_node stays in effect until then, so only fencing prevents split brain")
 }

@@ -30,6 +30,14 @@ pub enum Obstacle {
         list(.0)
     )]
     OthersCouldWin(Vec<u32>),
+    /// The file lists so many new nodes that they could found a second cluster. There is no quorum
+    /// while it is in use.
+    #[error(
+        "the file adds {}, which could form a cluster of their own, so the present nodes have no \
+         quorum with it until they join; add nodes one at a time",
+        list(.0)
+    )]
+    NewNodesCouldWin(Vec<u32>),
     /// The file removes members, and less than half of the voters are present and stay.
     #[error("it removes running nodes, but fewer than half of the voters are present and stay")]
     TooFewStay,

@@ -1,7 +1,7 @@
 //! Configuration of votes: options as in the configuration file, and the settings that result after
 //! all checks.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use crate::{Rules, Seat, TieBreaker, VoterSet, VotesError};
 
@@ -21,6 +21,8 @@ pub struct Options {
     pub node: u32,
     /// All listed nodes, including this one, with their `quorum_votes` (1 by default).
     pub nodes: Vec<Voter>,
+    /// The listed nodes with `invited`.
+    pub invited: BTreeSet<u32>,
     /// `expected_votes`.
     pub expected_votes: Option<u32>,
     /// `votes`: the votes of this node; overrides the list.
@@ -79,6 +81,9 @@ pub struct Settings {
     pub node: u32,
     /// The voter set of the configuration file.
     pub voter_set: Arc<VoterSet>,
+    /// The nodes that `corosync-rs join` has added. They know that the cluster exists, and so take
+    /// no part in founding one.
+    pub invited: BTreeSet<u32>,
     /// After a start, there is no quorum until all nodes were present at the same time.
     pub wait_for_all: bool,
     /// With last man standing: the time after a loss at which the voter set shrinks to the nodes
@@ -329,6 +334,7 @@ impl Options {
         let settings = Settings {
             node: self.node,
             voter_set,
+            invited: self.invited.clone(),
             wait_for_all,
             last_man_standing: self.last_man_standing.then_some(window),
             downscale_floor,

@@ -158,6 +158,14 @@ pub struct Tally<'a> {
     is_remembered: bool,
 }
 
+/// See [`Tally::rival_founders`].
+pub(crate) struct RivalFounders {
+    /// Ascending.
+    pub(crate) nodes: Vec<u32>,
+    /// That of their file on the members.
+    verdict: Verdict,
+}
+
 /// What the quorum device adds to a partition.
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Cast {
@@ -352,6 +360,7 @@ impl<'a> Tally<'a> {
             .sets
             .iter()
             .map(|set| self.count(set, cast(set)))
+            .chain(self.rival_founders().map(|rivals| rivals.verdict))
             .min_by_key(rank);
         let nobody = Verdict {
             reason: Reason::Nobody,
@@ -364,6 +373,38 @@ impl<'a> Tally<'a> {
         self.awaited_votes().map_or(verdict, |missing| Verdict {
             reason: Reason::WaitingForAll { missing },
             ..verdict
+        })
+    }
+
+    /// The new nodes of a member's file, if they could found a cluster by it while the members have
+    /// no quorum by it.
+    ///
+    /// One node lists two more, which get copies of its file, and reach only each other. They cannot
+    /// tell that from a new cluster with one node down. So the old node has to give way, as it does
+    /// with corosync.
+    pub(crate) fn rival_founders(&self) -> Option<RivalFounders> {
+        // An operator has said which votes to expect.
+        if self.members.iter().any(|member| member.is_overridden) {
+            return None;
+        }
+        let mut same_wishes = self.members.chunk_by(|one, next| one.wish == next.wish);
+        same_wishes.find_map(|members| {
+            let wish = &members[0].wish;
+            let is_new = |seat: &Seat| {
+                self.sets.iter().all(|set| set.seat(seat.node).is_none())
+                    && self.member(seat.node).is_none()
+                    && !wish.invited.contains(&seat.node)
+            };
+            if wish.wait_for_all || !count(&wish.file, is_new, Cast::Nothing).is_quorate() {
+                return None;
+            }
+            let new = wish.file.seats().iter().filter(|seat| is_new(seat));
+            let rivals = RivalFounders {
+                nodes: new.map(|seat| seat.node).collect(),
+                verdict: self.count_by_id(&wish.file),
+            };
+            // With `two_node`, both have quorum by design.
+            (!rivals.verdict.is_quorate()).then_some(rivals)
         })
     }
 

@@ -7,8 +7,8 @@ use protocol::mutant;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Adjustment, Device, Force, KnownSets, Obstacle, Reason, Refusal, Tally, Verdict, Version,
-    VoteReport, VoterSet, Wish, wish,
+    Adjustment, Device, Force, KnownSets, Obstacle, Reason, Refusal, Settings, Tally, Verdict,
+    Version, VoteReport, VoterSet, Wish, wish,
 };
 
 /// A change of votes within a configuration. Changes are sent in the total order, so all members
@@ -147,21 +147,14 @@ impl VoteState {
         self.verdict.is_quorate() && self.latest().is_ok_and(|latest| is_absent(&latest))
     }
 
-    /// Why the votes of `file` could not be proposed now, if all members had it.
-    pub fn obstacle(&self, file: &Arc<VoterSet>) -> Option<Obstacle> {
+    /// Why the votes of a file could not be proposed now, if all members had it.
+    pub fn obstacle(&self, file: &Settings) -> Option<Obstacle> {
         let mut reloaded = self.clone();
         for member in &mut reloaded.members {
-            let file = Arc::clone(file);
-            member.set_wish(
-                Wish {
-                    file,
-                    ..member.wish
-                },
-                &self.known,
-            );
+            member.set_wish(Wish::of(file), &self.known);
         }
         reloaded
-            .wanted(file)
+            .wanted(&file.voter_set)
             .and_then(|wanted| reloaded.check(wanted))
             .err()
     }
@@ -258,6 +251,9 @@ impl VoteState {
     fn wanted(&self, file: &VoterSet) -> Result<VoterSet, Obstacle> {
         let tally = self.tally();
         let latest = self.latest()?;
+        if let Some(rivals) = tally.rival_founders() {
+            return Err(Obstacle::NewNodesCouldWin(rivals.nodes));
+        }
         if wish::overrules(&tally, &latest, file) {
             return Err(Obstacle::TooFewStay);
         }

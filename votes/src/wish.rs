@@ -1,7 +1,10 @@
 //! Wishes: which voter set the members would like to have. Nothing here can cause split brain,
 //! because [`VoteState`](crate::VoteState) applies the same rule to every wish.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +22,8 @@ pub struct Wish {
     /// With downscaling, the node gives up its votes when it leaves, unless fewer votes than these
     /// would be expected then.
     pub downscale_floor: Option<u32>,
+    /// See [`Settings::invited`].
+    pub invited: BTreeSet<u32>,
 }
 
 impl Wish {
@@ -33,6 +38,7 @@ impl Wish {
             file: Arc::clone(&settings.voter_set),
             wait_for_all,
             downscale_floor,
+            invited: settings.invited.clone(),
         }
     }
 
@@ -108,9 +114,7 @@ pub(crate) fn of_file(
 
     let mut rules = file.rules().clone();
     if seats.len() < file.seats().len() {
-        // A pair stays a pair until its third node arrives, and the device's votes do not outweigh
-        // those that are there.
-        rules.two_node = latest.rules().two_node && rules.device_votes == 0;
+        // The device's votes must not outweigh those of the nodes that have arrived.
         rules.device_votes = rules.device_votes.min(
             seats
                 .iter()

@@ -246,6 +246,7 @@ impl List {
             addresses: homes.iter().map(|home| (home.link, home.address)).collect(),
             bound: homes.iter().map(|home| (home.link, home.bound)).collect(),
             votes: votes.narrow(),
+            is_invited: section.boolean("invited").value,
         };
         self.nodes.push(Node {
             settings,

@@ -6,9 +6,9 @@ use api::SettingValue;
 use protocol::links::LinkId;
 
 use super::{
-    build::{account, address, choice, integer, link_address, local_address, rows, text},
+    build::{account, address, boolean, choice, integer, link_address, local_address, rows, text},
     in_use::{InUse, ToValue},
-    row::{ChangedBy, Section, Unit},
+    row::{ChangedBy, MapType, Section, Unit},
 };
 use crate::settings::{Config, NodeSettings};
 
@@ -85,6 +85,14 @@ static NODE: Section = Section {
             .or("1")
             .reloads()
             .common_indirectly(),
+        /// `corosync-rs join` writes this key for the node that it adds. Such a node waits for the
+        /// cluster. Other new nodes can form a second one if they are a majority of the list, so
+        /// the cluster has no quorum then until they have joined.
+        boolean("invited")
+            .or("false")
+            .ours()
+            .map(MapType::U8)
+            .reloads(),
     ]),
     in_use: InUse::Each(nodes),
     ..Section::repeated("nodelist.node")
@@ -144,8 +152,9 @@ fn describe(node: &NodeSettings) -> String {
         addresses.push(text);
     }
     let addresses = addresses.join(" and ");
+    let invited = if node.is_invited { ", invited" } else { "" };
     format!(
-        "node {} {:?} at {addresses} with votes {}",
+        "node {} {:?} at {addresses} with votes {}{invited}",
         node.node, node.name, node.votes
     )
 }

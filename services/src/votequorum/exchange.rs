@@ -349,7 +349,7 @@ impl VoteExchange {
         let obstacle = match self.node.device_obstacle(settings) {
             Some(obstacle) => obstacle,
             None if settings.voter_set == self.node.settings().voter_set => return None,
-            None => state.obstacle(&settings.voter_set)?,
+            None => state.obstacle(settings)?,
         };
         Some(VotesObjection {
             text: votes::advice::explain(state, &obstacle),

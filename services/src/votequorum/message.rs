@@ -130,6 +130,7 @@ mod tests {
             file: voter_set(0),
             wait_for_all: true,
             downscale_floor: Some(4),
+            invited: [3].into(),
         }
     }
 

@@ -185,6 +185,9 @@ impl Cluster {
         let check = |file: &Options| {
             Options {
                 node: file.nodes[0].node,
+                // The machines that are added here found no cluster. Without this key, rings would
+                // only have quorum less often.
+                invited: file.nodes.iter().map(|voter| voter.node).collect(),
                 ..file.clone()
             }
             .check()

@@ -223,15 +223,6 @@ fn a_listed_node_becomes_a_voter_when_it_is_a_member() {
 }
 
 #[test]
-fn a_pair_stays_a_pair_until_its_third_node_arrives() {
-    let mut cluster = Cluster::of(&pair());
-    cluster.reload(&options(3));
-    assert!(cluster.ring(&[2]));
-    cluster.start(&[3], &options(3));
-    assert!(cluster.ring(&[1, 2, 3]) && !cluster.ring(&[2]));
-}
-
-#[test]
 fn a_single_node_does_not_depend_on_the_device_of_the_pair_that_it_will_be() {
     let mut cluster = Cluster::of(&options(1));
     cluster.ring_with_device(&[1]);
@@ -250,10 +241,7 @@ fn a_file_that_would_end_quorum_waits_and_can_be_taken_back() {
         total: 2,
         quorum: 4,
     });
-    assert_eq!(
-        cluster.state().obstacle(&settings(&heavy(3)).voter_set),
-        obstacle
-    );
+    assert_eq!(cluster.state().obstacle(&settings(&heavy(3))), obstacle);
     assert!(cluster.reload(&heavy(3)));
     assert_eq!((cluster.expected(), cluster.waiting()), (3, obstacle));
     assert!(cluster.reload(&options(3)));

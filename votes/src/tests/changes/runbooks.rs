@@ -229,17 +229,71 @@ fn a_new_node_from_the_image_of_another_does_not_have_its_vote() {
 }
 
 #[test]
-fn a_change_that_waits_warns_of_split_brain() {
-    for (before, count, is_risky) in [
-        (pair(), 3, true),
-        (options(1), 3, true),
-        (options(1), 2, false),
-        (options(3), 5, false),
-    ] {
-        let mut cluster = Cluster::of(&before);
-        cluster.reload(&options(count));
-        let risk = advice::split_brain_risk(cluster.state(), &settings(&options(count)).voter_set);
-        assert_eq!(risk.is_some(), is_risky, "{before:?} to {count}");
+fn two_node_ends_with_the_reload_that_takes_it_out() {
+    let mut cluster = Cluster::of(&pair());
+    assert!(cluster.reload(&options(3)));
+    assert!(!cluster.ring(&[1]) && !cluster.ring(&[2]));
+    cluster.start(&[3], &options(3));
+    assert!(cluster.ring(&[1, 2, 3]) && cluster.ring(&[2, 3]) && !cluster.ring(&[2]));
+}
+
+#[test]
+fn two_node_is_warned_of_while_a_survivor_needs_it() {
+    let mut cluster = Cluster::of(&pair());
+    let risk = |cluster: &Cluster| {
+        advice::split_brain_risk(cluster.state(), &settings(&options(3)).voter_set)
+    };
+    assert!(cluster.ring(&[1]) && cluster.reload(&options(3)));
+    assert!(risk(&cluster).is_some());
+    cluster.start(&[3], &options(3));
+    assert!(cluster.ring(&[1, 3]));
+    assert_eq!(risk(&cluster), None);
+}
+
+#[test]
+fn a_cluster_gives_way_to_new_nodes_that_could_found_another() {
+    for (before, after) in [(1, 3), (2, 5), (1, 5)] {
+        let mut cluster = Cluster::of(&options(before));
+        let new: Vec<u32> = (before + 1..=after).collect();
+        let obstacle = Some(Obstacle::NewNodesCouldWin(new.clone()));
+        assert_eq!(
+            cluster.state().obstacle(&settings(&options(after))),
+            obstacle
+        );
+        assert!(!cluster.reload(&options(after)));
+        assert_eq!(cluster.waiting(), obstacle);
+        cluster.start(&new, &options(after));
+        let majority: Vec<u32> = (1..=after / 2 + 1).collect();
+        assert!(cluster.ring(&majority), "as with corosync");
+    }
+}
+
+#[test]
+fn force_or_the_old_file_ends_the_wait_for_new_nodes() {
+    for change in [Change::Expected(1), FORCE] {
+        let mut cluster = Cluster::of(&options(1));
+        assert!(!cluster.reload(&options(3)));
+        assert_eq!(cluster.send(&change), Ok(true));
+    }
+    let mut cluster = Cluster::of(&options(1));
+    assert!(!cluster.reload(&options(3)));
+    assert!(cluster.reload(&options(1)));
+}
+
+#[test]
+fn new_nodes_that_cannot_found_a_cluster_cost_no_quorum() {
+    let invited = Options {
+        invited: [2, 3].into(),
+        ..options(3)
+    };
+    let waiting = Options {
+        wait_for_all: Some(true),
+        ..options(3)
+    };
+    for after in [options(2), invited, waiting] {
+        let mut cluster = Cluster::of(&options(1));
+        assert_eq!(cluster.state().obstacle(&settings(&after)), None);
+        assert!(cluster.reload(&after), "{after:?}");
     }
 }
 

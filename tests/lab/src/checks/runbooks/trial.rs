@@ -224,15 +224,6 @@ impl<'a> Player<'a> {
         partition: &Partition,
     ) -> Result<Vec<Partition>, Ending> {
         let worse = |symptom| Ending::Worse(symptom, partition.to_string());
-        // Nodes keep their quorum while new ones have not joined: see "Outside the promise" in
-        // `docs/reference/guarantees.md`. That is worse than corosync, so it needs the warning.
-        let warning = partition.ours.waiting.as_deref().unwrap_or_default();
-        if symptom == Symptom::SplitBrain && warning.contains("before joining the ring; warning:") {
-            self.trial.remarks.push(format!(
-                "ends in a SPLIT BRAIN that was warned of: {warning}"
-            ));
-            return Err(Ending::Holds);
-        }
         // The script does not know of the force, and has started a node that it has declared off.
         if symptom == Symptom::SplitBrain
             && !self.forced_side.is_empty()
