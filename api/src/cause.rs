@@ -189,6 +189,8 @@ words! {
         Silent "silent"
         /// Two machines answer with its key.
         Duplicate "duplicate"
+        /// The node lacks its secret.
+        NoSecret "no_secret"
     }
 }
 

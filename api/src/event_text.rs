@@ -180,6 +180,11 @@ fn sentence(event: &NodeEvent) -> String {
         ArbiterLost { arbiter, cause } if *cause == ArbiterLoss::Duplicate => {
             format!("two machines answer as the arbiter at {arbiter}, so its vote does not count")
         }
+        ArbiterLost { arbiter, cause } if *cause == ArbiterLoss::NoSecret => {
+            format!(
+                "this node lacks the secret of the arbiter at {arbiter}, and cannot ask for its vote"
+            )
+        }
         ArbiterLost { arbiter, .. } => format!("the arbiter at {arbiter} does not answer"),
         ArbiterAnswers { arbiter } => format!("the arbiter at {arbiter} answers"),
         ClientCutOff {

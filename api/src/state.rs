@@ -332,6 +332,8 @@ pub enum ArbiterStatus {
     Duplicate,
     /// It has not answered for 3 s: it is off, out of reach, or has not joined this cluster.
     Silent,
+    /// The node cannot ask it: it has not got the arbiter's secret from a member, or cannot store it.
+    NoSecret,
     /// The node has only just begun to ask it, or a later version reports something else.
     #[default]
     #[serde(other)]
@@ -344,6 +346,7 @@ impl ArbiterStatus {
         match self {
             Self::Silent => Some(ArbiterLoss::Silent),
             Self::Duplicate => Some(ArbiterLoss::Duplicate),
+            Self::NoSecret => Some(ArbiterLoss::NoSecret),
             _ => None,
         }
     }

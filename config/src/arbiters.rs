@@ -1,5 +1,5 @@
 //! The value of `quorum.arbiters`: a list of entries such as
-//! `5f3a09c1d2e4b6770c11aa904be27d35@192.0.2.3:5404,198.51.100.3:5404`.
+//! `5f3a09c1d2e4b677@192.0.2.3:5404,198.51.100.3:5404`.
 //!
 //! It is not in `quorum.device`, because other programs take that section for corosync-qdevice: pcs
 //! would start its unit, and sbd would apply its timeouts.
@@ -8,17 +8,21 @@ use std::{
     collections::BTreeSet,
     fmt,
     hash::Hasher as _,
+    io,
     net::{IpAddr, SocketAddr},
+    path::{Path, PathBuf},
     str::FromStr,
 };
 
 use data_encoding::HEXLOWER_PERMISSIVE as HEX;
-use protocol::{
-    arbiter::{ArbiterKey, ArbiterSettings, PORT},
-    crypto::{KEY_LASTING_BYTES, Protection},
-};
+use protocol::arbiter::{ArbiterKeyId, ArbiterSecret, PORT};
 
-use crate::diagnostic::quoted;
+use crate::{
+    diagnostic::quoted,
+    durable,
+    host_lookup::Host,
+    keyfile::{self, KeyFileError},
+};
 
 /// The name of the quorum device that arbiters form, in the node's status.
 pub const MODEL: &str = "arbiter";
@@ -35,20 +39,56 @@ pub const ADDRESSES_MAX: usize = 8;
 /// An arbiter in the file.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct ListedArbiter {
-    /// Random. With the cluster key it gives the arbiter's key; alone it is no secret.
-    pub salt: [u8; 16],
+    /// Names its key, and the [file with its secret](secret_file). It is public.
+    pub id: ArbiterKeyId,
     /// The addresses of one machine, at least one.
     pub addresses: Vec<SocketAddr>,
 }
 
+/// The file with an arbiter's secret. It is beside the cluster key, and as private.
+pub fn secret_file(key_file: &Path, id: ArbiterKeyId) -> PathBuf {
+    durable::with_ending(key_file, &format!(".arbiter-{id}"))
+}
+
+/// Writes that file, atomically and durably.
+///
+/// # Errors
+/// If it cannot be written. A file whose name ends in `.tmp` may be left.
+pub fn store_secret(file: &Path, secret: &ArbiterSecret) -> io::Result<()> {
+    durable::replace(file, &secret.0, keyfile::MODE)
+}
+
 impl ListedArbiter {
-    pub(crate) fn settings(&self, protection: &Protection) -> ArbiterSettings {
-        let secret = protection
-            .key()
-            .map_or(&[][..], |key| &key.0[..key.0.len().min(KEY_LASTING_BYTES)]);
-        ArbiterSettings {
-            key: ArbiterKey::derive(secret, &self.salt),
-            addresses: self.addresses.clone(),
+    /// Reads its secret. `None`: there is no such file, which is usual on a new node.
+    ///
+    /// # Errors
+    /// A message if the file cannot be used.
+    pub(crate) fn read_secret(
+        &self,
+        host: &dyn Host,
+        key_file: &Path,
+        cluster_name: &str,
+    ) -> Result<Option<ArbiterSecret>, String> {
+        let path = secret_file(key_file, self.id);
+        let name = quoted(&path.to_string_lossy());
+        let file = match host.key(&path) {
+            Ok(file) => file,
+            Err(KeyFileError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
+                return Ok(None);
+            }
+            Err(error) => {
+                return Err(format!(
+                    "the arbiter's secret {name} cannot be used: {error}"
+                ));
+            }
+        };
+        match file.key.0[..].try_into().map(ArbiterSecret) {
+            Ok(secret) if secret.key(cluster_name).id() == self.id => Ok(Some(secret)),
+            _ => Err(format!(
+                "the arbiter's secret {name} is damaged, or was made for a cluster with another \
+                 name: after a rename, run `corosyncctl arbiter add --replace {0} {0}`",
+                self.addresses[0]
+            )),
         }
     }
 }
@@ -56,7 +96,7 @@ impl ListedArbiter {
 impl fmt::Display for ListedArbiter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let addresses: Vec<String> = self.addresses.iter().map(SocketAddr::to_string).collect();
-        write!(f, "{}@{}", HEX.encode(&self.salt), addresses.join(","))
+        write!(f, "{}@{}", self.id, addresses.join(","))
     }
 }
 
@@ -64,10 +104,10 @@ impl FromStr for ListedArbiter {
     type Err = String;
 
     fn from_str(word: &str) -> Result<Self, String> {
-        let parsed = word.split_once('@').and_then(|(salt, addresses)| {
-            let salt = HEX.decode(salt.as_bytes()).ok()?.try_into().ok()?;
+        let parsed = word.split_once('@').and_then(|(id, addresses)| {
+            let id = HEX.decode(id.as_bytes()).ok()?.try_into().ok()?;
             Some(Self {
-                salt,
+                id: ArbiterKeyId(u64::from_be_bytes(id)),
                 addresses: addresses
                     .split(',')
                     .map(parse_address)
@@ -78,7 +118,7 @@ impl FromStr for ListedArbiter {
             .filter(|arbiter| arbiter.addresses.len() <= ADDRESSES_MAX)
             .ok_or_else(|| {
                 format!(
-                    "{} is not an arbiter: expected 32 hexadecimal digits, @, and up to \
+                    "{} is not an arbiter: expected 16 hexadecimal digits, @, and up to \
                  {ADDRESSES_MAX} IP addresses with commas between them; `corosyncctl arbiter add` \
                  writes this key",
                     quoted(word)
@@ -90,20 +130,17 @@ impl FromStr for ListedArbiter {
 /// Parses the whole value.
 ///
 /// # Errors
-/// A message if a word is malformed, there are too many, or a salt or an address occurs twice.
+/// A message if a word is malformed, there are too many, or an id or an address occurs twice.
 pub fn parse(text: &str) -> Result<Vec<ListedArbiter>, String> {
     let arbiters: Vec<ListedArbiter> = text
         .split(SEPARATOR)
         .map(str::parse)
         .collect::<Result<_, _>>()?;
-    let mut salts = BTreeSet::new();
+    let mut ids = BTreeSet::new();
     let mut addresses = BTreeSet::new();
     for arbiter in &arbiters {
-        if !salts.insert(arbiter.salt) {
-            return Err(format!(
-                "the arbiter {} is listed twice",
-                HEX.encode(&arbiter.salt)
-            ));
+        if !ids.insert(arbiter.id) {
+            return Err(format!("the arbiter {} is listed twice", arbiter.id));
         }
         if let Some(address) = arbiter
             .addresses
@@ -142,7 +179,7 @@ pub fn parse_address(text: &str) -> Option<SocketAddr> {
 pub(crate) fn id(arbiters: &[ListedArbiter]) -> u64 {
     let mut hasher = fnv::FnvHasher::default();
     for arbiter in arbiters.iter().collect::<BTreeSet<_>>() {
-        hasher.write(&arbiter.salt);
+        hasher.write(&arbiter.id.0.to_be_bytes());
         for address in &arbiter.addresses {
             match address {
                 SocketAddr::V4(address) => hasher.write(&address.ip().octets()),
@@ -165,18 +202,18 @@ pub(crate) fn id(arbiters: &[ListedArbiter]) -> u64 {
 mod tests {
     use super::*;
 
-    const SALT: &str = "5f3a09c1d2e4b6770c11aa904be27d35";
+    const ID: &str = "5f3a09c1d2e4b677";
 
     #[test]
     fn a_list_is_read_back_and_its_order_does_not_matter() {
         let (one, two) = (
-            format!("{SALT}@192.0.2.3,[2001:db8::3]:7"),
-            format!("{}@192.0.2.4", "0".repeat(32)),
+            format!("{ID}@192.0.2.3,[2001:db8::3]:7"),
+            format!("{}@192.0.2.4", "0".repeat(16)),
         );
         let list = parse(&format!("{one};{two}")).unwrap();
         assert_eq!(
             list[0].to_string(),
-            format!("{SALT}@192.0.2.3:5404,[2001:db8::3]:7")
+            format!("{ID}@192.0.2.3:5404,[2001:db8::3]:7")
         );
         assert_eq!(id(&list), id(&parse(&format!("{two};{one}")).unwrap()));
         assert_ne!(id(&list), id(&parse(&format!("{one};{two}0")).unwrap()));
@@ -184,13 +221,13 @@ mod tests {
 
     #[test]
     fn mistakes_are_refused() {
-        let twice = format!("{SALT}@192.0.2.3;{SALT}@192.0.2.4");
+        let twice = format!("{ID}@192.0.2.3;{ID}@192.0.2.4");
         let addresses = ["", "gamma", "0.0.0.0", "192.0.2.3:0", "192.0.2.3,192.0.2.3"]
-            .map(|it| format!("{SALT}@{it}"));
+            .map(|it| format!("{ID}@{it}"));
         for text in addresses
             .iter()
             .map(String::as_str)
-            .chain([SALT, "12@192.0.2.3", &twice])
+            .chain([ID, "12@192.0.2.3", &twice])
         {
             assert!(parse(text).is_err(), "{text}");
         }

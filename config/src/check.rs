@@ -19,7 +19,7 @@ use std::{
 use api::Right;
 use protocol::{
     Versions,
-    arbiter::ArbiterList,
+    arbiter::{ArbiterList, ArbiterSettings},
     crypto::{ClusterKey, Protection},
     links::{FailureDetection, LinkSettings, PeerSettings},
     ring::RingSettings,
@@ -95,9 +95,10 @@ pub(crate) fn check(
         report.error(&totem.location, error.to_string());
     }
     let ring = ring(&totem, &timers, max_messages, &links);
-    let with_key = |arbiter: &ListedArbiter| arbiter.settings(&links.protection);
+    let key_file = absolute(directory, &totem.text("keyfile").value);
     let arbiters = ArbiterList {
-        arbiters: quorum.arbiters.iter().map(with_key).collect(),
+        arbiters: with_secrets(&quorum.arbiters, document, &links, &key_file, host, report),
+        cluster_name: cluster.name.clone(),
         preferred: quorum.preferred,
     };
     let mut config = Config {
@@ -118,7 +119,7 @@ pub(crate) fn check(
         logging,
         system,
         observe,
-        key_file: absolute(directory, &totem.text("keyfile").value),
+        key_file,
         ip_dscp: totem.integer("ip_dscp").narrow(),
         udp_offload: totem.boolean("udp_offload").value,
         warnings: Vec::new(),
@@ -127,6 +128,40 @@ pub(crate) fn check(
     };
     cmap_entries::fill(&mut config, document);
     Some(config)
+}
+
+/// Reads the secrets of the arbiters. A node can start without them, because it gets them from the
+/// other members.
+fn with_secrets(
+    listed: &[ListedArbiter],
+    document: &Document,
+    links: &LinkSettings,
+    key_file: &Path,
+    host: &dyn Host,
+    report: &mut Report,
+) -> Vec<ArbiterSettings> {
+    let key = document.once("quorum").text("arbiters");
+    let Some(location) = key.location() else {
+        return Vec::new();
+    };
+    if matches!(links.protection, Protection::HmacSha256(_)) {
+        let message =
+            "arbiters need crypto_cipher, because the nodes send their secrets to each other";
+        report.error(location, message);
+    }
+    let mut arbiters = Vec::new();
+    for arbiter in listed {
+        let secret = arbiter.read_secret(host, key_file, &links.cluster_name);
+        arbiters.push(ArbiterSettings {
+            id: arbiter.id,
+            secret: secret.unwrap_or_else(|message| {
+                report.warning(location, message);
+                None
+            }),
+            addresses: arbiter.addresses.clone(),
+        });
+    }
+    arbiters
 }
 
 /// The timers of the section `totem` that depend on each other.

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt, net::SocketAddr, path::PathBuf, sync::Arc}
 use api::{Right, SettingValue};
 use protocol::{
     NodeId,
-    arbiter::{ArbiterKey, ArbiterList},
+    arbiter::ArbiterList,
     crypto::{ClusterKey, Protection},
     links::{Addresses, FailureDetection, LinkSettings},
     ring::RingSettings,
@@ -126,12 +126,6 @@ impl Config {
             .map(|(name, value)| (name.as_str(), value))
     }
 
-    /// The key that this cluster shares with an arbiter. A rotation of the cluster key does not
-    /// change it.
-    pub fn arbiter_key(&self, arbiter: &ListedArbiter) -> ArbiterKey {
-        arbiter.settings(&self.executive.links.protection).key
-    }
-
     /// A text that this configuration puts into cmap.
     pub(crate) fn entry(&self, name: &str) -> Option<&String> {
         match self.entries.get(name)? {
@@ -167,7 +161,7 @@ pub struct ExecutiveConfig {
     pub links: LinkSettings,
     /// `None` without a quorum provider: then every partition counts as quorate.
     pub quorum: Option<votes::Settings>,
-    /// The arbiters, with their keys.
+    /// The arbiters, with the secrets that this node has.
     pub arbiters: ArbiterList,
 }
 

@@ -34,6 +34,7 @@ struct FakeHost {
     addresses: Vec<IpAddr>,
     name: &'static str,
     key: Result<u32, io::ErrorKind>,
+    arbiter_secret: Option<[u8; 32]>,
 }
 
 impl Default for FakeHost {
@@ -42,6 +43,7 @@ impl Default for FakeHost {
             addresses: vec![address(1)],
             name: "alpha.example.org",
             key: Ok(0o400),
+            arbiter_secret: None,
         }
     }
 }
@@ -76,7 +78,16 @@ impl Host for FakeHost {
         Ok((name == "haclient").then_some(190))
     }
 
-    fn key(&self, _path: &Path) -> Result<KeyFile, KeyFileError> {
+    fn key(&self, path: &Path) -> Result<KeyFile, KeyFileError> {
+        if path.to_string_lossy().contains(".arbiter-") {
+            let secret = self
+                .arbiter_secret
+                .ok_or(io::Error::from(io::ErrorKind::NotFound))?;
+            return Ok(KeyFile {
+                key: ClusterKey(Zeroizing::new(secret.to_vec())),
+                group_mode: None,
+            });
+        }
         let mode = self.key.map_err(io::Error::from)?;
         let key = ClusterKey(Zeroizing::new(vec![1; 256]));
         Ok(KeyFile {

@@ -14,6 +14,7 @@
 )]
 
 mod admin;
+mod arbiter_secrets;
 mod background;
 mod cli;
 mod clients;

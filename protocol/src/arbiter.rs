@@ -11,6 +11,7 @@
 
 mod claimant;
 mod grants;
+mod secret;
 #[cfg(test)]
 mod tests;
 mod wire;
@@ -20,6 +21,7 @@ use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 pub use self::{
     claimant::{Claimant, Grant},
     grants::Grants,
+    secret::ArbiterSecret,
     wire::{Answer, ArbiterKey, ArbiterKeyId, Claim, Cookie, DATAGRAM_BYTES_MAX, Ruling},
 };
 use crate::NodeId;
@@ -37,8 +39,10 @@ pub const PORT: u16 = 5404;
 /// The arbiters of a configuration file.
 #[derive(Clone, Debug, Default)]
 pub struct ArbiterList {
-    /// Their keys and addresses.
+    /// Their secrets and addresses.
     pub arbiters: Vec<ArbiterSettings>,
+    /// See [`ArbiterSecret::key`].
+    pub cluster_name: String,
     /// The half with this node wins an even split. `None`: the half with the lowest id.
     pub preferred: Option<crate::identity::NodeId>,
 }
@@ -46,8 +50,10 @@ pub struct ArbiterList {
 /// How a node reaches one arbiter.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ArbiterSettings {
-    /// The key that the cluster shares with this arbiter.
-    pub key: ArbiterKey,
+    /// Names the key that the cluster shares with this arbiter.
+    pub id: ArbiterKeyId,
+    /// The secret that gives this key. `None`: the node has yet to get it from a member.
+    pub secret: Option<ArbiterSecret>,
     /// Its addresses, at least one. All belong to one machine.
     pub addresses: Vec<SocketAddr>,
 }

@@ -472,6 +472,11 @@ impl Executive {
                 }
                 self.services.handle_checked(check, checked, &mut self.out);
             }
+            Done::ArbiterSecretStored(secret) => {
+                if let Some(votequorum) = &mut self.services.votequorum {
+                    votequorum.handle_secret_stored(&secret);
+                }
+            }
             Done::KeyStored(settings) => self.links.propose_key(now, &settings.links),
             Done::KeyAdopted(settings) => self.services.changes.handle_key_adopted(&settings),
             Done::Installed(file) => {

@@ -30,7 +30,7 @@ use ipc::message::{
     ClientId, CsError, Reply as AnyReply,
     votequorum::{DeviceName, Reply, Request},
 };
-use protocol::{Instant, Member, NodeId, ring::RollCallPromise};
+use protocol::{Instant, Member, NodeId, arbiter::ArbiterSecret, ring::RollCallPromise};
 use tracing::{debug, info, warn};
 use votes::{
     Change, DiskId, Machine, Reason, Refusal, Settings, TokenRecord, VoteHistory, VoteReport,
@@ -162,6 +162,11 @@ impl Votequorum {
     /// A record of votes is on stable storage.
     pub(crate) fn handle_stored(&mut self, record: RecordId, out: &mut Outbox) {
         self.votes.handle_stored(record, self.gate.route(), out);
+    }
+
+    /// The secret of an arbiter is on stable storage.
+    pub(crate) fn handle_secret_stored(&mut self, secret: &ArbiterSecret) {
+        self.device.use_secret(secret);
     }
 
     /// This node agrees to a reload that may make the members' leases longer. No node applies it
@@ -405,6 +410,8 @@ impl Votequorum {
                 self.votes.learn_addresses(addresses);
                 self.store_votes(out);
             }
+            VoteMessage::SecretRequest(id) => self.device.share_secret(now, id, route, out),
+            VoteMessage::Secret(secret) => self.device.handle_secret(secret, out),
             VoteMessage::LeasesOver => {
                 if self.gate.handle_leases_over() {
                     return Ok(self.decide(now, VoteOutcome::Undecided, out));

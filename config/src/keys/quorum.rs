@@ -113,16 +113,13 @@ pub(super) static QUORUM: Section = Section {
             .reloads()
             .common(|it| it.quorum.as_ref()?.lease.to_value()),
         /// Up to 5 arbiters, with semicolons between them; `corosyncctl arbiter add` writes this
-        /// key. Each is a random salt for its key, @, and the IP addresses of its machine, with
+        /// key. Each is the id of its key, @, and the IP addresses of its machine, with
         /// commas between them. If the nodes have an even number of votes, most arbiters together
         /// give one more. They turn off two_node, auto_tie_breaker, last_man_standing and
         /// allow_downscale. See corosync-arbiter(8).
         text("arbiters", 4095)
             .shared()
-            .absent(
-                "no arbiters",
-                "\"5f3a09c1d2e4b6770c11aa904be27d35@192.0.2.3:5404\""
-            )
+            .absent("no arbiters", "\"5f3a09c1d2e4b677@192.0.2.3:5404\"")
             .common(arbiters_hash)
             .reloads()
             .ours()

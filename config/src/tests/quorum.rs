@@ -468,7 +468,7 @@ fn keys_for_the_devices_program_are_passed_on_and_others_are_unknown() {
     );
 }
 
-const ARBITER: &str = "arbiters = \"5f3a09c1d2e4b6770c11aa904be27d35@192.0.2.9\"\n";
+const ARBITER: &str = "arbiters = \"5f3a09c1d2e4b677@192.0.2.9\"\n";
 
 #[test]
 fn arbiters_have_a_vote_only_where_the_nodes_can_tie() {
@@ -494,6 +494,23 @@ fn arbiters_have_a_vote_only_where_the_nodes_can_tie() {
 }
 
 #[test]
+fn the_secret_of_an_arbiter_counts_only_in_the_cluster_that_it_was_made_for() {
+    let secret = protocol::arbiter::ArbiterSecret([7; 32]);
+    let host = super::FakeHost {
+        arbiter_secret: Some(secret.0),
+        ..Default::default()
+    };
+    let own_name = parse(&nodes(&[1, 1], "")).expect("valid").cluster.name;
+    for (made_for, fits) in [(own_name.as_str(), true), ("the original", false)] {
+        let line = format!("arbiters = \"{}@192.0.2.9\"\n", secret.key(made_for).id());
+        let config = super::on(&host, &nodes(&[1, 1], &line)).expect("valid");
+        assert_eq!(config.executive.arbiters.arbiters[0].secret.is_some(), fits);
+        let mut warnings = config.warnings.iter().map(ToString::to_string);
+        assert_eq!(warnings.any(|it| it.contains("with another name")), !fits);
+    }
+}
+
+#[test]
 fn sbd_sees_neither_a_device_nor_two_node_beside_arbiters() {
     for more in ["", "two_node = true\n"] {
         let config = parse(&nodes(&[1, 1], &format!("{ARBITER}{more}")))
@@ -513,7 +530,7 @@ fn sbd_sees_neither_a_device_nor_two_node_beside_arbiters() {
 
 #[test]
 fn mistakes_about_arbiters_are_named() {
-    let second = ARBITER.replace(".9", ".9;0f3a09c1d2e4b6770c11aa904be27d35@192.0.2.8");
+    let second = ARBITER.replace(".9", ".9;0f3a09c1d2e4b677@192.0.2.8");
     for (more, words) in [
         ("preferred_node = 1\n", "no effect without arbiters"),
         (&ARBITER.replace("192.0.2.9", "gamma"), "is not an arbiter"),

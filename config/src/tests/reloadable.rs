@@ -8,7 +8,7 @@ use crate::{
     keys::{Key, Kind, ROOT, Reloadable, Section, Support},
 };
 
-const ARBITER: &str = "5f3a09c1d2e4b6770c11aa904be27d35@192.0.2.9";
+const ARBITER: &str = "5f3a09c1d2e4b677@192.0.2.9";
 
 /// Two values that a key can have, in the syntax of corosync.conf. `None`: the key is missing.
 fn two_values(key: &Key) -> [Option<String>; 2] {

@@ -23,6 +23,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use config::arbiters;
+use protocol::arbiter::ArbiterSecret;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
 use self::relay::Relay;
@@ -204,16 +206,24 @@ impl LocalCluster {
     fn write_files(&self, tie: TieRule) -> io::Result<()> {
         let mut key = [0; 256];
         getrandom::fill(&mut key).map_err(io::Error::other)?;
+        let mut secret = ArbiterSecret([0; 32]);
+        getrandom::fill(&mut secret.0).map_err(io::Error::other)?;
+        let arbiter_key = secret.key(&self.name);
+        let arbiter_id = arbiter_key.id();
         let quorum = match tie {
             TieRule::NoQuorum => String::new(),
-            TieRule::Arbiter => format!("arbiters = \"{}\"\n", arbiter::start(&key)?),
+            TieRule::Arbiter => format!("arbiters = \"{}\"\n", arbiter::start(arbiter_key)?),
             TieRule::TwoNode => "two_node = true\n".to_owned(),
         };
         for node in self.nodes() {
             fs::DirBuilder::new()
                 .mode(0o700)
                 .create(self.directory_of(node))?;
-            write_private(&self.directory_of(node).join("authkey"), &key)?;
+            let key_file = self.directory_of(node).join("authkey");
+            write_private(&key_file, &key)?;
+            if matches!(tie, TieRule::Arbiter) {
+                write_private(&arbiters::secret_file(&key_file, arbiter_id), &secret.0)?;
+            }
             write_private(
                 &self.config_file(node),
                 self.configuration(node, &quorum).as_bytes(),

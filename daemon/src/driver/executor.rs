@@ -17,6 +17,7 @@ use tracing::{debug, error, info, warn};
 use super::{network::Network, service_status::ServiceStatus, shutdown::Shutdown};
 use crate::{
     admin::{Admin, Call, Host},
+    arbiter_secrets::ArbiterSecrets,
     background::Launch,
     clients::{self, Clients},
     clock, cluster_key, cmap_keys,
@@ -54,6 +55,7 @@ pub(super) struct Executor<'a> {
     pub(super) service: ServiceStatus,
     pub(super) shutdown: Shutdown,
     invitations: Invitations,
+    arbiter_secrets: ArbiterSecrets,
     restarts: Worker,
     /// Effects that completed immediately, and that the node has not been told about yet.
     done: VecDeque<Done>,
@@ -69,6 +71,7 @@ impl<'a> Executor<'a> {
             service,
             shutdown: Shutdown::default(),
             invitations,
+            arbiter_secrets: ArbiterSecrets::new(),
             restarts,
             done: VecDeque::new(),
         }
@@ -107,6 +110,10 @@ impl<'a> Executor<'a> {
                 }
             }
             Effect::StoreVotes { record, votes } => self.io.store.remember(record, votes),
+            Effect::StoreArbiterSecret(id, secret) => {
+                self.arbiter_secrets
+                    .store(self.io.reload.running(), id, secret);
+            }
             Effect::Reply { client, reply } => self.io.clients.reply(client, &reply),
             Effect::Outcome(command, outcome) => self.io.admin.conclude(command, outcome),
             Effect::Session(session, event) => self.io.admin.tell(session, event),
@@ -280,6 +287,7 @@ impl<'a> Executor<'a> {
         let found = [
             self.take_stored(now, cx),
             self.take_file_job(now, cx),
+            self.take_arbiter_secret(now, cx),
             self.take_call(now, cx),
             self.io.observer.take_news(cx),
             self.take_invitation(cx),
@@ -311,6 +319,19 @@ impl<'a> Executor<'a> {
         let has_ended = self.io.reload.take_result(now, cx);
         self.carry_out(now);
         has_ended
+    }
+
+    /// The secret of an arbiter was written, or that has failed.
+    fn take_arbiter_secret(&mut self, now: Instant, cx: &mut Context<'_>) -> bool {
+        let Poll::Ready(stored) = self.arbiter_secrets.poll_stored(now, cx) else {
+            return false;
+        };
+        if let Some(secret) = stored {
+            self.node
+                .handle_done(now, Done::ArbiterSecretStored(secret));
+            self.carry_out(now);
+        }
+        true
     }
 
     /// Handles a request of the admin API.

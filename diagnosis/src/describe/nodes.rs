@@ -140,6 +140,11 @@ fn arbiter(who: &str, group: &Group<'_>, address: &str, loss: ArbiterLoss, probl
         let answer = group.tense("answer", "answered");
         problem.text = format!("two machines {answer} {who} as the arbiter {address}");
         "stop the copy, or give one of them a new key"
+    } else if loss == ArbiterLoss::NoSecret {
+        let is = group.tense("is", "was");
+        problem.text = format!("the secret of the arbiter {address} {is} missing on {who}");
+        "start a node that has it, and see `corosync -t` and the log for errors of its file; if no \
+         node has it, or the cluster was renamed"
     } else {
         let does = group.tense("does", "did");
         problem.text = format!("the arbiter {address} {does} not answer {who}");

@@ -35,7 +35,7 @@ fn ask(claimant: &mut Claimant, grants: &mut Grants, ms: u64, nodes: &[u32]) -> 
 
 #[test]
 fn a_claim_has_the_documented_bytes_and_any_change_is_refused() {
-    let key = ArbiterKey::derive(b"secret", b"salt");
+    let key = ArbiterSecret([7; 32]).key("shop");
     let cookie = Cookie {
         instance: 5,
         issued_at: Instant::from_nanos(6),
@@ -61,7 +61,7 @@ fn a_claim_has_the_documented_bytes_and_any_change_is_refused() {
     assert_eq!(Claim::open(&key, &datagram), Some(claim));
     assert_eq!(Answer::open(&key, &datagram), None, "a reflected claim");
     assert_eq!(
-        Claim::open(&ArbiterKey::derive(b"secret", b"other"), &datagram),
+        Claim::open(&ArbiterSecret([7; 32]).key("copy"), &datagram),
         None
     );
     for index in 0..datagram.len() {

@@ -18,8 +18,8 @@
 use std::fmt;
 
 use bytes::{Buf, BufMut};
-use hkdf::Hkdf;
 use hmac::{Hmac, KeyInit, Mac};
+use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 use zeroize::Zeroizing;
 
@@ -82,7 +82,8 @@ pub enum Ruling {
     Released = 21,
 }
 
-/// The secret that one cluster shares with one arbiter. `Debug` does not print it.
+/// The key that one cluster shares with one arbiter; see [`ArbiterSecret`](super::ArbiterSecret).
+/// `Debug` does not print it.
 #[derive(Clone, Eq, PartialEq)]
 pub struct ArbiterKey {
     secret: Zeroizing<[u8; 32]>,
@@ -90,7 +91,7 @@ pub struct ArbiterKey {
 }
 
 /// Names a key without revealing it.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Deserialize, Serialize)]
 pub struct ArbiterKeyId(pub u64);
 
 /// The length of the longest claim, in bytes.
@@ -118,16 +119,6 @@ impl ArbiterKey {
                 .get_u64(),
         );
         key
-    }
-
-    /// Derives the key from a secret of the cluster and from the `salt` that the configuration has
-    /// for this arbiter. The secret cannot be computed from it.
-    pub fn derive(cluster_secret: &[u8], salt: &[u8]) -> Self {
-        let mut secret = Zeroizing::new([0; 32]);
-        Hkdf::<Sha256>::new(Some(salt), cluster_secret)
-            .expand(b"totem arbiter 1", &mut *secret)
-            .expect("32 bytes are within HKDF's limit");
-        Self::new(secret)
     }
 
     /// The bytes, for the arbiter's invitation and its state directory.

@@ -5,7 +5,11 @@ use std::time::Duration;
 use api::{Invitation, NodeEvent, SessionEvent, SessionQuery, SessionRequest};
 use bytes::Bytes;
 use ipc::message::{ClientId, Event, Reply, Service};
-use protocol::{NodeId, RingSeq, links::LinkAddress};
+use protocol::{
+    NodeId, RingSeq,
+    arbiter::{ArbiterKeyId, ArbiterSecret},
+    links::LinkAddress,
+};
 use serde::{Deserialize, Serialize};
 
 pub use crate::node::rights::{Access, Accounts, ClientProcess, Denial, Right};
@@ -44,6 +48,8 @@ pub enum Done {
     RingSeqStored(RingSeq),
     /// [`Effect::StoreVotes`]: this record is on stable storage, and replaces all earlier ones.
     VotesStored(RecordId),
+    /// [`Effect::StoreArbiterSecret`]: it is on stable storage.
+    ArbiterSecretStored(ArbiterSecret),
     /// [`FileRequest::Check`]: the configuration was checked, and a proposal is on stable storage.
     Checked(CheckId, Checked),
     /// The proposed cluster key of these settings is on stable storage. The node accepts it from
@@ -277,6 +283,9 @@ pub enum Effect {
         /// Its content.
         votes: Box<votes::StoredVotes>,
     },
+    /// Put the secret of this arbiter on stable storage off the event loop, where the next load of
+    /// the configuration finds it. Then submit [`Done::ArbiterSecretStored`].
+    StoreArbiterSecret(ArbiterKeyId, ArbiterSecret),
     /// Answer a client's request.
     Reply {
         /// The client.

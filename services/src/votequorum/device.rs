@@ -6,6 +6,7 @@ mod arbiters;
 mod arbitration;
 mod local;
 pub(crate) mod relay;
+mod secrets;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -13,16 +14,19 @@ use ipc::message::{
     ClientId, CsError, Reply as AnyReply,
     votequorum::{DeviceName, Reply, Request},
 };
-use protocol::{Instant, Member, NodeId};
+use protocol::{
+    Instant, Member, NodeId,
+    arbiter::{ArbiterKeyId, ArbiterSecret},
+};
 use tracing::info;
 use votes::{Change, Device, DeviceSettings, NodeVotes, Settings, VoteState, lease::QuorumLease};
 
 pub(super) use self::arbitration::Situation;
-use self::{arbiters::Arbiters, arbitration::Arbitration, local::LocalDevice};
+use self::{arbiters::Arbiters, arbitration::Arbitration, local::LocalDevice, secrets::Credential};
 use super::{message::VoteMessage, route::Route};
 use crate::{
     event::client_ring,
-    node::{outbox::Outbox, settings::ArbiterList, time_limits::earlier},
+    node::{effect::Effect, outbox::Outbox, settings::ArbiterList, time_limits::earlier},
 };
 
 /// This node's quorum device, and the names of the members' devices.
@@ -76,6 +80,10 @@ impl QuorumDevice {
         out: &mut Outbox,
     ) {
         self.listed = listed.clone();
+        // An administrator may have copied a missing file.
+        for secret in listed.arbiters.iter().filter_map(|it| it.secret.as_ref()) {
+            self.use_secret(secret);
+        }
         if self.local.configure(settings.device.as_ref()) {
             self.announce(route, out);
         }
@@ -330,6 +338,10 @@ impl QuorumDevice {
         route: Route,
         out: &mut Outbox,
     ) {
+        if node.members().len() > 1 {
+            self.credentials()
+                .for_each(|it| it.request(now, route, out));
+        }
         if route.is_current()
             && let Some(arbiters) = self.arbiters()
             && let Some(votes) = node.vote_state()
@@ -351,6 +363,45 @@ impl QuorumDevice {
             Some(arbitration) => arbitration.begin_view(now, votes),
             None => Instant::ZERO,
         }
+    }
+}
+
+/// The secrets of the arbiters: see [`secrets`].
+impl QuorumDevice {
+    /// A member lacks a secret.
+    pub(super) fn share_secret(
+        &mut self,
+        now: Instant,
+        id: ArbiterKeyId,
+        route: Route,
+        out: &mut Outbox,
+    ) {
+        if let Some(credential) = self.credentials().find(|it| it.id() == id) {
+            credential.share(now, route, out);
+        }
+    }
+
+    /// A member has sent a secret. The node uses it only when it is on the disk. Otherwise all would
+    /// look well until the node has to start alone.
+    pub(super) fn handle_secret(&mut self, secret: ArbiterSecret, out: &mut Outbox) {
+        let id = secret.key(&self.listed.cluster_name).id();
+        if self.credentials().any(|it| it.lacks(id)) {
+            out.effect(Effect::StoreArbiterSecret(id, secret));
+        }
+    }
+
+    /// A secret is on the disk.
+    pub(super) fn use_secret(&mut self, secret: &ArbiterSecret) {
+        if let Some(arbitration) = &mut self.arbitration {
+            arbitration
+                .arbiters_mut()
+                .use_secret(secret, &self.listed.cluster_name);
+        }
+    }
+
+    fn credentials(&mut self) -> impl Iterator<Item = &mut Credential> {
+        let arbiters = self.arbitration.iter_mut().map(Arbitration::arbiters_mut);
+        arbiters.flat_map(Arbiters::credentials)
     }
 }
 

@@ -8,7 +8,11 @@ use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
 use ipc::message::votequorum::DeviceName;
-use protocol::{NodeId, RingId, links::LinkId};
+use protocol::{
+    NodeId, RingId,
+    arbiter::{ArbiterKeyId, ArbiterSecret},
+    links::LinkId,
+};
 use serde::{Deserialize, Serialize};
 use votes::{
     Change, KnownSets, Version, Wish,
@@ -41,6 +45,10 @@ pub(crate) enum VoteMessage {
     LeaseLength(#[serde(with = "Milliseconds")] Duration),
     /// The addresses of voters that a member's file lacks.
     Addresses(VoterAddresses),
+    /// The sender lacks the secret of this arbiter.
+    SecretRequest(ArbiterKeyId),
+    /// The answer. It needs no id, because that follows from the secret.
+    Secret(ArbiterSecret),
 }
 
 /// Maximum number of lease holders in a part. No cluster has that many members.
@@ -216,6 +224,8 @@ mod tests {
                         .map(|(key, text)| (key, text.parse().expect("an address")))
                         .into(),
                 ),
+                VoteMessage::SecretRequest(ArbiterKeyId(9)),
+                VoteMessage::Secret(ArbiterSecret([10; 32])),
             ])
             .collect()
     }

@@ -44,6 +44,8 @@ impl Route {
             VoteMessage::Register(_)
             | VoteMessage::LeaseLength(_)
             | VoteMessage::Addresses(_)
+            | VoteMessage::SecretRequest(_)
+            | VoteMessage::Secret(_)
             | VoteMessage::Change(Change::Device(_) | Change::Leaving | Change::Stored(_)) => {
                 Guarantee::Agreed
             }

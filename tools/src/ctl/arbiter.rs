@@ -1,12 +1,17 @@
 //! `corosyncctl arbiter`: lists, adds, replaces and removes the arbiters of a running cluster.
 
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::{
+    fs,
+    net::{SocketAddr, ToSocketAddrs as _},
+    thread,
+    time::{Duration, Instant},
+};
 
 use arbiter::Invitation;
 use clap::{Args, Subcommand};
 use config::arbiters::{self, ListedArbiter};
-use corosync_client::admin::{self, ArbiterStatus};
-use protocol::arbiter::PORT;
+use corosync_client::admin::{self, ArbiterStatus, NodeState};
+use protocol::arbiter::{ArbiterSecret, PORT};
 use serde::Serialize;
 use serde_json::json;
 
@@ -58,7 +63,7 @@ pub(crate) struct Add {
 struct Listed<'a> {
     #[serde(flatten)]
     arbiter: &'a admin::Arbiter,
-    /// As `corosync-arbiter list` shows it. `None` if this user cannot read the cluster key.
+    /// As `corosync-arbiter list` shows it. `None` if this user may not change the configuration.
     key_id: Option<String>,
 }
 
@@ -73,7 +78,7 @@ pub(super) fn run(arbiter: &Arbiter, daemon: &Daemon, as_json: bool) -> Result<E
             let mut file = File::read(daemon)?;
             let mut all = listed(&file)?;
             let removed = all.remove(find(&all, address)?);
-            let leave = leave_hint(&removed, &file.config()?);
+            let leave = leave_hint(&removed);
             store(&mut file, &all)?;
             if let Some(exit) = file.distribute(daemon, *force, as_json)? {
                 return Ok(exit);
@@ -109,6 +114,7 @@ pub(super) fn status(arbiter: &admin::Arbiter) -> Span {
         ArbiterStatus::Starting => Tone::Warning.of("is starting"),
         ArbiterStatus::Duplicate => Tone::Bad.of("runs on two machines"),
         ArbiterStatus::Silent => Tone::Bad.of("does not answer"),
+        ArbiterStatus::NoSecret => Tone::Bad.of("its secret is missing here"),
         ArbiterStatus::Unknown => Tone::Warning.of("has not answered yet"),
     }
 }
@@ -120,19 +126,13 @@ fn list(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
         .quorum
         .and_then(|quorum| quorum.device)
         .unwrap_or_default();
-    // Only root can read the cluster key.
     let file = File::read(daemon).ok();
-    let config = file.as_ref().and_then(|file| file.config().ok());
     let in_file = file.and_then(|file| listed(&file).ok()).unwrap_or_default();
     let mut rows = vec![heading(&["ADDRESSES", "STATE", "ROUND TRIP", "KEY"])];
     let mut all = Vec::new();
     for arbiter in &device.arbiters {
-        let key_id = config.as_ref().and_then(|config| {
-            let entry = in_file
-                .iter()
-                .find(|it| it.addresses == arbiter.addresses)?;
-            Some(config.arbiter_key(entry).id().to_string())
-        });
+        let entry = in_file.iter().find(|it| it.addresses == arbiter.addresses);
+        let key_id = entry.map(|entry| entry.id.to_string());
         let addresses: Vec<String> = arbiter
             .addresses
             .iter()
@@ -175,7 +175,7 @@ fn add(options: &Add, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     let config = file.config()?;
     if config.executive.links.protection.key().is_none() {
         return Err(refused(
-            "an arbiter's key is derived from the cluster key, and this cluster has none",
+            "the nodes send an arbiter's secret to each other, so the cluster needs a key, and this one has none",
         ));
     }
     let replaced = options
@@ -184,11 +184,13 @@ fn add(options: &Add, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
         .map(|old| find(&all, old))
         .transpose()?
         .map(|at| all.remove(at));
+    let mut secret = ArbiterSecret([0; 32]);
+    getrandom::fill(&mut secret.0).map_err(Failure::new)?;
+    let key = secret.key(&config.cluster.name);
     let mut new = ListedArbiter {
-        salt: [0; 16],
+        id: key.id(),
         addresses: Vec::new(),
     };
-    getrandom::fill(&mut new.salt).map_err(Failure::new)?;
     for text in &options.addresses {
         for address in resolve(text)? {
             check_address(&file, &all, address)?;
@@ -210,11 +212,24 @@ fn add(options: &Add, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     }
     let had_two_node = file.text.get("quorum.two_node").is_some();
     file.text.unset("quorum.two_node").map_err(refused)?;
-    if let Some(exit) = file.distribute(daemon, options.force, as_json)? {
+    // This node finds it when it checks the new file, and the others get it from this node.
+    let secret_file = arbiters::secret_file(&config.key_file, new.id);
+    arbiters::store_secret(&secret_file, &secret).map_err(|error| {
+        Failure::new(format_args!(
+            "cannot write {}: {error}",
+            secret_file.display()
+        ))
+    })?;
+    let outcome = file.distribute(daemon, options.force, as_json);
+    if !matches!(outcome, Ok(None)) {
+        // Even if the outcome is unknown: nobody will ever have the invitation for this secret.
+        let _ = fs::remove_file(&secret_file);
+    }
+    if let Some(exit) = outcome? {
         return Ok(exit);
     }
-    let name = file.state.cluster_name.as_deref().unwrap_or_default();
-    let invitation = Invitation::new(name, config.arbiter_key(&new)).to_text();
+    await_secret(daemon, &new);
+    let invitation = Invitation::new(&config.cluster.name, key).to_text();
     // Scripts and `ssh` need the invitation alone.
     if !as_json {
         if had_two_node {
@@ -236,9 +251,7 @@ fn add(options: &Add, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
         if replaced.is_some() && all.len() == 1 || all.len() == 2 {
             say("Until 5 s after the new arbiter has joined, one node alone cannot get the vote.");
         }
-        replaced
-            .iter()
-            .for_each(|old| say(&leave_hint(old, &config)));
+        replaced.iter().for_each(|old| say(&leave_hint(old)));
         say(&format!(
             "Run `corosync-arbiter join` as root on {}, and paste this invitation when it asks. \
              All nodes must reach its UDP port {}.\nThe invitation is a secret, and is for that \
@@ -250,6 +263,31 @@ fn add(options: &Add, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     let json = json!({ "invitation": *invitation, "addresses": new.addresses });
     print(as_json, &json, &format!("{}\n", *invitation))?;
     Ok(Exit::Done)
+}
+
+/// Waits until all members have stored the secret of a new arbiter, or names those that have not.
+/// It does not fail, because the invitation has to be printed in any case.
+fn await_secret(daemon: &Daemon, new: &ListedArbiter) {
+    const STORE_MAX: Duration = Duration::from_secs(5);
+    let lacks = |state: &&NodeState| {
+        let device = state.quorum.as_ref().and_then(|it| it.device.as_ref());
+        let mut arbiters = device.into_iter().flat_map(|device| &device.arbiters);
+        !arbiters.any(|it| it.addresses == new.addresses && it.status != ArbiterStatus::NoSecret)
+    };
+    let until = Instant::now() + STORE_MAX;
+    while let Ok(members) = daemon.admin().members(None) {
+        let lacking: Vec<u32> = members.states().filter(lacks).map(|it| it.node).collect();
+        if lacking.is_empty() {
+            return;
+        }
+        if Instant::now() >= until {
+            return say(&format!(
+                "warning: the arbiter's secret is not in use yet on {}; `corosyncctl doctor` shows why",
+                api::list_ids(&lacking)
+            ));
+        }
+        thread::sleep(Duration::from_millis(100));
+    }
 }
 
 fn check_address(
@@ -347,9 +385,9 @@ fn resolve(text: &str) -> Result<Vec<SocketAddr>, Failure> {
     Ok(found)
 }
 
-fn leave_hint(old: &ListedArbiter, config: &config::Config) -> String {
+fn leave_hint(old: &ListedArbiter) -> String {
     let address = old.addresses[0].ip();
-    let id = config.arbiter_key(old).id();
+    let id = old.id;
     format!("If {address} still has the former key, delete it there: corosync-arbiter leave {id}")
 }
 

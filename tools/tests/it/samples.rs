@@ -221,7 +221,15 @@ fn answers_of_earlier_releases_are_read() {
     let example = |kind: &str| json!({ "kind": kind, "what": "text", "nodes": [1], "wait_ms": 2 });
     check_type::<Vec<Wait>>("waits", waits.map(example).into());
     check_type::<Vec<NetworkFault>>("faults", faults.map(example).into());
-    let statuses = json!(["votes", "idle", "taken", "starting", "duplicate", "silent"]);
+    let statuses = json!([
+        "votes",
+        "idle",
+        "taken",
+        "starting",
+        "duplicate",
+        "silent",
+        "no_secret"
+    ]);
     check_type::<Vec<api::ArbiterStatus>>("arbiter-statuses", statuses);
 
     let error = json!({ "kind": "locked", "message": "text" });

@@ -6,19 +6,17 @@ use config::arbiters::ListedArbiter;
 use protocol::{
     Instant,
     arbiter::{ArbiterKey, Claim, Grants, LEASE},
-    crypto::KEY_LASTING_BYTES,
 };
 
 use crate::net::bind_udp;
 
 /// Answers the claims of the cluster with this key until the process exits.
-pub(super) fn start(cluster_key: &[u8]) -> io::Result<ListedArbiter> {
+pub(super) fn start(key: ArbiterKey) -> io::Result<ListedArbiter> {
     let socket = bind_udp((Ipv4Addr::LOCALHOST, 0).into())?;
     let listed = ListedArbiter {
-        salt: [0; 16],
+        id: key.id(),
         addresses: vec![socket.local_addr()?],
     };
-    let key = ArbiterKey::derive(&cluster_key[..KEY_LASTING_BYTES], &listed.salt);
     let mut grants = Grants::new(1, Instant::ZERO);
     let started = time::Instant::now();
     thread::Builder::new()

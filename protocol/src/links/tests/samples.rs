@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use super::*;
 use crate::{
     RingId, RingSeq,
-    arbiter::{Answer, ArbiterKey, ArbiterKeyId, Claim, Cookie, Ruling},
+    arbiter::{Answer, ArbiterKeyId, ArbiterSecret, Claim, Cookie, Ruling},
     crypto::{
         Class, ClusterSecret, Opener, Salt, Sealed, SenderKeys,
         noise::{Key, Role},
@@ -400,7 +400,7 @@ fn datagrams_and_handshakes_of_earlier_releases_open() {
 #[test]
 fn claims_and_answers_of_earlier_releases_are_read() {
     use Ruling::{Granted, Released, Renewed, Stale, Starting, Taken};
-    let key = ArbiterKey::derive(b"secret", b"salt");
+    let key = ArbiterSecret([7; 32]).key("shop");
     let (from, sent_at) = (member(1, 2), Instant::from_nanos(3));
     let cookie = Cookie {
         instance: 4,

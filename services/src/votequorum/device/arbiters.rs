@@ -4,16 +4,19 @@
 //! Safety rests on [`protocol::arbiter`] and on [`Arbiters::backing`]. The rest decides which side
 //! wins, and how soon.
 
-use std::time::Duration;
+use std::{net::SocketAddr, time::Duration};
 
 use api::{ArbiterStatus, NodeEvent, milliseconds};
 use protocol::{
     Instant, Member, NodeId,
-    arbiter::{Answer, ArbiterSettings, Claim, Claimant, Grant, LEASE, Ruling, Side},
+    arbiter::{
+        Answer, ArbiterList, ArbiterSecret, ArbiterSettings, Claim, Claimant, Grant, LEASE, Ruling,
+        Side,
+    },
     random,
 };
 
-use super::relay;
+use super::{relay, secrets::Credential};
 use crate::node::{effect::Effect, outbox::Outbox};
 
 /// The arbiters that vote together as one quorum device.
@@ -56,7 +59,8 @@ pub(super) enum Turn {
 /// One arbiter.
 #[derive(Debug)]
 struct Contact {
-    settings: ArbiterSettings,
+    credential: Credential,
+    addresses: Vec<SocketAddr>,
     claimant: Claimant,
     /// For how long claims have gone unanswered on this node's own path. Its pauses do not count.
     unanswered: Duration,
@@ -87,34 +91,21 @@ const SPLIT_VOTE: Duration = Duration::from_secs(1);
 
 impl Arbiters {
     /// `before`: the arbiters that these replace. Those that stay keep their grants.
-    pub(super) fn new(
-        id: u64,
-        this: Member,
-        listed: &[ArbiterSettings],
-        before: Option<Self>,
-    ) -> Self {
+    pub(super) fn new(id: u64, this: Member, listed: &ArbiterList, before: Option<Self>) -> Self {
         let mut known = before.map_or_else(Vec::new, |before| before.contacts);
-        let contact =
-            |settings: &ArbiterSettings| match known.iter().position(|it| it.settings == *settings)
-            {
-                Some(index) => known.swap_remove(index),
-                None => Contact {
-                    settings: settings.clone(),
-                    claimant: Claimant::new(this),
-                    unanswered: Duration::ZERO,
-                    answered: Instant::ZERO,
-                    relays_asked: 0,
-                    heard_at: None,
-                    round_trip: Duration::ZERO,
-                    twin_at: None,
-                    duplicate_until: Instant::ZERO,
-                    reported: ArbiterStatus::Unknown,
-                },
+        let contact = |settings: &ArbiterSettings| {
+            let is_same = |it: &Contact| {
+                it.credential.id() == settings.id && it.addresses == settings.addresses
             };
+            match known.iter().position(is_same) {
+                Some(index) => known.swap_remove(index),
+                None => Contact::new(this, settings, &listed.cluster_name),
+            }
+        };
         Self {
             id,
             this,
-            contacts: listed.iter().map(contact).collect(),
+            contacts: listed.arbiters.iter().map(contact).collect(),
             claimed: Side::new(),
             claimed_since: Instant::ZERO,
             wanted: Side::new(),
@@ -133,13 +124,18 @@ impl Arbiters {
         self.id
     }
 
-    /// Whether these are the arbiters, with these keys.
-    pub(super) fn are(&self, listed: &[ArbiterSettings]) -> bool {
-        listed.iter().all(|settings| {
-            self.contacts
-                .iter()
-                .any(|contact| contact.settings == *settings)
-        })
+    pub(super) fn credentials(&mut self) -> impl Iterator<Item = &mut Credential> {
+        self.contacts.iter_mut().map(|it| &mut it.credential)
+    }
+
+    /// Begins to ask the arbiter with this secret, if this node has lacked it.
+    pub(super) fn use_secret(&mut self, secret: &ArbiterSecret, cluster_name: &str) {
+        for contact in &mut self.contacts {
+            if contact.credential.take(secret, cluster_name) {
+                contact.unanswered = Duration::ZERO;
+                self.send_at = self.sent_at;
+            }
+        }
     }
 
     /// Whether most arbiters vote for another partition, which proves that it runs.
@@ -270,7 +266,8 @@ impl Arbiters {
     /// Handles a datagram that may be an answer, for this node or for a member.
     pub(crate) fn handle_datagram(&mut self, now: Instant, datagram: &[u8], out: &mut Outbox) {
         for contact in &mut self.contacts {
-            let Some(answer) = Answer::open(&contact.settings.key, datagram) else {
+            let key = contact.credential.key();
+            let Some(answer) = key.and_then(|key| Answer::open(key, datagram)) else {
                 continue;
             };
             if answer.to == self.this {
@@ -292,11 +289,14 @@ impl Arbiters {
     /// has relayed.
     pub(crate) fn handle_relayed(&mut self, now: Instant, datagram: &[u8], out: &mut Outbox) {
         for contact in &mut self.contacts {
-            if let Some(claim) = Claim::open(&contact.settings.key, datagram) {
+            let Some(key) = contact.credential.key() else {
+                continue;
+            };
+            if let Some(claim) = Claim::open(key, datagram) {
                 if self.wanted.contains(&claim.from.node) {
                     contact.transmit(datagram, out);
                 }
-            } else if let Some(answer) = Answer::open(&contact.settings.key, datagram)
+            } else if let Some(answer) = Answer::open(key, datagram)
                 && answer.to == self.this
                 && contact.handle_answer(now, &answer)
             {
@@ -374,7 +374,7 @@ impl Arbiters {
 
     pub(crate) fn describe(&self, now: Instant) -> Vec<api::Arbiter> {
         let describe = |contact: &Contact| api::Arbiter {
-            addresses: contact.settings.addresses.clone(),
+            addresses: contact.addresses.clone(),
             status: contact.status(now),
             round_trip_ms: answers(contact.status(now)).then(|| milliseconds(contact.round_trip)),
         };
@@ -387,10 +387,33 @@ impl Arbiters {
 }
 
 impl Contact {
+    fn new(this: Member, settings: &ArbiterSettings, cluster_name: &str) -> Self {
+        let mut credential = Credential::lacking(settings.id);
+        if let Some(secret) = &settings.secret {
+            credential.take(secret, cluster_name);
+        }
+        Self {
+            credential,
+            addresses: settings.addresses.clone(),
+            claimant: Claimant::new(this),
+            unanswered: Duration::ZERO,
+            answered: Instant::ZERO,
+            relays_asked: 0,
+            heard_at: None,
+            round_trip: Duration::ZERO,
+            twin_at: None,
+            duplicate_until: Instant::ZERO,
+            reported: ArbiterStatus::Unknown,
+        }
+    }
+
     /// Claims `side`. If the last claim has no answer yet, the other `members` relay this one.
     fn send(&mut self, now: Instant, side: &Side, members: &Side, out: &mut Outbox) {
+        let Some(key) = self.credential.key() else {
+            return;
+        };
         let claim = self.claimant.claim(now, side);
-        let datagram = claim.seal(&self.settings.key);
+        let datagram = claim.seal(key);
         self.transmit(&datagram, out);
         if self.unanswered.is_zero() {
             return;
@@ -406,7 +429,7 @@ impl Contact {
     }
 
     fn transmit(&self, datagram: &[u8], out: &mut Outbox) {
-        for &to in &self.settings.addresses {
+        for &to in &self.addresses {
             let datagram = datagram.to_vec();
             out.effect(Effect::Claim { to, datagram });
         }
@@ -444,6 +467,7 @@ impl Contact {
 
     fn status(&self, now: Instant) -> ArbiterStatus {
         match self.claimant.latest().map(|answer| answer.ruling) {
+            _ if self.credential.key().is_none() => ArbiterStatus::NoSecret,
             _ if now < self.duplicate_until => ArbiterStatus::Duplicate,
             _ if self.unanswered > SILENCE => ArbiterStatus::Silent,
             _ if self.claimant.holds(now) => ArbiterStatus::Votes,
@@ -457,8 +481,18 @@ impl Contact {
     /// An event if the arbiter has become usable or unusable.
     fn news(&mut self, now: Instant) -> Option<NodeEvent> {
         let status = self.status(now);
+        let is_usual = match status {
+            // Each new node lacks the secret for a moment.
+            ArbiterStatus::NoSecret => self.unanswered <= SILENCE,
+            // It has just got the secret, and has no answer yet.
+            ArbiterStatus::Unknown => true,
+            _ => false,
+        };
+        if is_usual {
+            return None;
+        }
         let before = std::mem::replace(&mut self.reported, status);
-        let arbiter = *self.settings.addresses.first()?;
+        let arbiter = *self.addresses.first()?;
         (status != before && !(answers(status) && answers(before))).then_some(match status.loss() {
             Some(cause) => NodeEvent::ArbiterLost { arbiter, cause },
             None => NodeEvent::ArbiterAnswers { arbiter },
@@ -469,6 +503,9 @@ impl Contact {
 fn answers(status: ArbiterStatus) -> bool {
     !matches!(
         status,
-        ArbiterStatus::Silent | ArbiterStatus::Duplicate | ArbiterStatus::Unknown
+        ArbiterStatus::Silent
+            | ArbiterStatus::Duplicate
+            | ArbiterStatus::NoSecret
+            | ArbiterStatus::Unknown
     )
 }

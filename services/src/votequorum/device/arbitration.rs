@@ -103,13 +103,11 @@ impl Arbitration {
         }
         let (used, promises) = before.map(|it| (it.arbiters, it.promises)).unzip();
         let arbiters = match used {
-            // If the key file is new, the administrator should see the result now, not after a
-            // restart.
-            Some(used) if used.id() == of_file && used.are(&listed.arbiters) => used,
+            Some(used) if used.id() == of_file => used,
             // The file has others already, but the change still needs the vote of these.
-            Some(used) if used.id() != of_file && used.id() == in_force => used,
+            Some(used) if used.id() == in_force => used,
             _ if of_file == 0 => return None,
-            used => Arbiters::new(of_file, this, &listed.arbiters, used),
+            used => Arbiters::new(of_file, this, listed, used),
         };
         Some(Self {
             this: this.node,

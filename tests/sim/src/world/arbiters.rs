@@ -3,7 +3,7 @@
 
 use std::{net::SocketAddr, rc::Rc, time::Duration};
 
-use protocol::arbiter::{ArbiterKey, ArbiterSettings, Claim, Grants, PORT};
+use protocol::arbiter::{ArbiterKey, ArbiterSecret, ArbiterSettings, Claim, Grants, PORT};
 
 use super::{Event, World};
 use crate::{
@@ -41,12 +41,21 @@ impl ArbiterMachines {
     }
 }
 
+fn secret(arbiter: usize) -> ArbiterSecret {
+    ArbiterSecret([u8::try_from(arbiter).expect("few arbiters"); 32])
+}
+
+fn key(arbiter: usize) -> ArbiterKey {
+    secret(arbiter).key(super::settings::CLUSTER_NAME)
+}
+
 /// How a file lists an arbiter.
 pub(super) fn listed(arbiter: usize) -> ArbiterSettings {
     let number = u8::try_from(arbiter).expect("few arbiters");
     let addresses = vec![SocketAddr::from(([203, 0, 113, number], PORT))];
     ArbiterSettings {
-        key: ArbiterKey::new([number; 32].into()),
+        id: key(arbiter).id(),
+        secret: Some(secret(arbiter)),
         addresses,
     }
 }
@@ -61,7 +70,7 @@ impl World {
                 offset: Duration::from_nanos(rng.below(1 << 50)),
                 drift,
             };
-            machines.push((listed(machines.len()).key, clock, None));
+            machines.push((key(machines.len()), clock, None));
         }
         let (_, clock, grants) = &mut machines[arbiter];
         *grants = Some(Grants::new(rng.next(), clock.local(self.now)));

@@ -200,6 +200,7 @@ pub fn settings(options: &Options, nodes: &[&Identity], index: usize) -> Executi
     let arbiters = options.arbiters.iter().copied().map(listed).collect();
     let arbiters = ArbiterList {
         arbiters,
+        cluster_name: CLUSTER_NAME.to_owned(),
         preferred: options.preferred,
     };
     with_common_values(ExecutiveSettings {

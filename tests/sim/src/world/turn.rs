@@ -330,6 +330,7 @@ impl World {
                 Effect::Transmit => self.transmit(index, executive),
                 Effect::Session(session, event) => self.sessions.events.push((session, event)),
                 Effect::ClaimsChanged => {}
+                Effect::StoreArbiterSecret(..) => unreachable!("all nodes have the secrets"),
                 Effect::Claim { to, datagram } => self.send_claim(index, to, &datagram),
                 Effect::StoreRingSeq(_)
                     if self.nodes[index].crash_at_store == Some(Moment::BeforeStore) =>

@@ -1,7 +1,9 @@
 //! Two nodes with `corosync-arbiter`, as clients of libquorum and administrators see them.
 
 use std::{
-    env,
+    env, fs,
+    os::unix::fs::MetadataExt,
+    path::PathBuf,
     sync::atomic::{AtomicUsize, Ordering},
     thread,
     time::{Duration, SystemTime},
@@ -31,6 +33,9 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [Libquorum] a_member_without_a_path_to_the_arbiter_has_quorum_with_its_half,
         [Libquorum] the_preferred_node_wins_a_cut_and_by_default_the_lowest,
         [Libquorum] a_lost_arbiter_is_a_warning_and_can_be_replaced_and_removed,
+        [Libquorum] a_new_cluster_key_neither_disables_the_arbiter_nor_depends_on_its_secret,
+        [Libquorum] a_node_without_the_secret_is_named_and_gets_it_from_a_member,
+        [Libquorum] a_copy_of_the_cluster_under_another_name_gets_no_vote,
         [Libquorum] two_of_three_arbiters_give_the_vote_and_one_does_not,
         [Libquorum] an_arbiter_replaces_two_node_and_not_corosync_qdevice,
         [Libquorum, Qdevice, DebianCorosync] failover_is_measured_beside_corosync_qdevice,
@@ -206,6 +211,74 @@ fn a_lost_arbiter_is_a_warning_and_can_be_replaced_and_removed() {
             pair.cluster.longest_pause(),
         )
     });
+}
+
+/// The file with the secret of the only arbiter.
+fn secret_file(pair: &Pair, number: u8) -> PathBuf {
+    let list = ctl(&pair.cluster, 1, &["arbiter", "list", "--json"]);
+    let list: Value = serde_json::from_str(&list).expect("JSON");
+    let id = list["arbiters"][0]["key_id"].as_str().expect("an id");
+    let directory = pair.cluster.node(number).directory();
+    directory.join(format!("authkey.arbiter-{id}"))
+}
+
+fn a_new_cluster_key_neither_disables_the_arbiter_nor_depends_on_its_secret() {
+    let mut pair = Pair::with(Tiebreaker::Arbiter);
+    let files = [1, 2].map(|number| secret_file(&pair, number));
+    let secrets = || files.each_ref().map(|it| fs::read(it).expect("a secret"));
+    let before = secrets();
+    assert_eq!(before[0], before[1]);
+    assert_eq!(files[1].metadata().expect("a file").mode() & 0o777, 0o400);
+
+    // "The cluster key has leaked" in the guide.
+    (1..=2).for_each(|number| pair.cluster.node(number).set_key(&[0x5a; 128]));
+    ctl(&pair.cluster, 1, &["reload"]);
+    ctl(&pair.cluster, 2, &["key", "rotate"]);
+    assert_eq!(secrets(), before);
+    // Node 2 reads the secret from its own disk now.
+    pair.fail_over(Fault::BootAlone, 2);
+}
+
+fn a_node_without_the_secret_is_named_and_gets_it_from_a_member() {
+    let mut pair = Pair::with(Tiebreaker::Arbiter);
+    let file = secret_file(&pair, 2);
+    let secret = fs::read(&file).expect("a secret");
+    for number in [1, 2] {
+        pair.cluster.node_mut(number).kill();
+    }
+    fs::remove_file(&file).expect("remove a file");
+    pair.cluster.start_node(2);
+    pair.cluster
+        .node(2)
+        .wait_log("lacks the secret of the arbiter");
+    let doctor = pair.cluster.run_on(2, program("corosyncctl"), ["doctor"]);
+    let doctor = String::from_utf8_lossy(&doctor.stdout);
+    assert!(doctor.contains("the secret of the arbiter"), "{doctor}");
+
+    pair.cluster.start_node(1);
+    wait_list(&pair, 2, &["votes"]);
+    assert_eq!(fs::read(&file).expect("it is back"), secret);
+}
+
+fn a_copy_of_the_cluster_under_another_name_gets_no_vote() {
+    let mut pair = Pair::with(Tiebreaker::Arbiter);
+    for number in [1, 2] {
+        pair.cluster.node_mut(number).kill();
+    }
+    let rename = |text: &str| text.replace("cluster_name = \"test\"", "cluster_name = \"copy\"");
+    pair.cluster.node(1).edit_config(|text| rename(&text));
+    pair.cluster.start_node(1);
+    pair.cluster
+        .node(1)
+        .wait_log("lacks the secret of the arbiter");
+    pair.cluster
+        .node(1)
+        .wait_log("made for a cluster with another name");
+
+    // With the copy's grant, the arbiter would refuse the real survivor.
+    pair.cluster.start_node(2);
+    pair.cluster.node_mut(2).wait_ready();
+    wait_list(&pair, 2, &["votes"]);
 }
 
 fn two_of_three_arbiters_give_the_vote_and_one_does_not() {
