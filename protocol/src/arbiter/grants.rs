@@ -59,7 +59,11 @@ impl Grants {
             return None;
         }
         let ruling = self.rule(now, claim);
-        if matches!(ruling, Ruling::Granted | Ruling::Renewed | Ruling::Released) {
+        // A node sends each claim on all its paths, and anyone can replay one. The claimant counts
+        // from the time of its claim, so the first copy has given it all that it relies on.
+        let known = self.granted.get(&claim.from);
+        let is_copy = known.is_some_and(|entry| entry.sent_at == claim.sent_at);
+        if !is_copy && matches!(ruling, Ruling::Granted | Ruling::Renewed | Ruling::Released) {
             let entry = Entry {
                 sent_at: claim.sent_at,
                 side: claim.side.clone(),

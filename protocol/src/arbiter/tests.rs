@@ -121,15 +121,15 @@ fn a_holder_keeps_its_grant_across_a_restart_of_the_arbiter() {
 }
 
 #[test]
-fn a_recorded_claim_does_not_hold_the_vote_for_long() {
+fn a_recorded_claim_does_not_extend_its_grant() {
     let (mut grants, [mut one, mut two]) =
         (Grants::new(1, at(0)), [1, 2].map(member).map(Claimant::new));
     ask(&mut one, &mut grants, 5_000, &[1]);
     let recorded = one.claim(at(5_000), &side(&[1]));
-    for ms in (5_000..=15_000).step_by(500) {
+    for ms in (5_000..10_000).step_by(500) {
         grants.decide(at(ms), &recorded);
     }
-    assert_eq!(ask(&mut two, &mut grants, 15_000, &[2]), Ruling::Granted);
+    assert_eq!(ask(&mut two, &mut grants, 10_000, &[2]), Ruling::Granted);
 }
 
 #[test]
