@@ -8,11 +8,15 @@ use std::{
 };
 
 use nix::sys::socket::{setsockopt, sockopt::UdpGroSegment};
-use protocol::{arbiter::DATAGRAM_BYTES_MAX, links::Addresses};
+use protocol::{
+    arbiter::{ArbiterKeyId, DATAGRAM_BYTES_MAX},
+    links::Addresses,
+};
 use quinn_udp::{Transmit, UdpSockRef, UdpSocketState};
+use socket2::SockRef;
 use tracing::debug;
 
-use super::bind_udp_for;
+use super::{bind_udp_for, filter};
 
 /// One socket for each IP version, opened by the first claim that needs it.
 #[derive(Debug, Default)]
@@ -22,7 +26,12 @@ pub(crate) struct ArbiterSockets([Option<ClaimSocket>; 2]);
 struct ClaimSocket {
     socket: UdpSocket,
     state: UdpSocketState,
+    /// The keys of the latest claims, newest first. The kernel drops datagrams that name others.
+    keys: Vec<ArbiterKeyId>,
 }
+
+/// The arbiters of two files, while one replaces the other.
+const KEYS_MAX: usize = 2 * config::arbiters::ARBITERS_MAX;
 
 /// The most datagrams that one turn of the loop reads from a socket.
 const BATCH_MAX: usize = 16;
@@ -38,9 +47,23 @@ impl ArbiterSockets {
                 .inspect_err(|error| debug!(%error, "cannot open a socket for the arbiter"))
                 .ok();
         }
-        let Some(ClaimSocket { socket, state }) = slot else {
+        let Some(ClaimSocket {
+            socket,
+            state,
+            keys,
+        }) = slot
+        else {
             return;
         };
+        if let Some(key) = ArbiterKeyId::of(contents).filter(|key| !keys.contains(key)) {
+            keys.truncate(KEYS_MAX - 1);
+            keys.insert(0, key);
+            if let Err(error) = filter::attach_for_arbiters(socket, keys) {
+                // The former filter would drop this arbiter's answers.
+                debug!(%error, "cannot filter the socket for the arbiter");
+                let _ = SockRef::from(&*socket).detach_filter();
+            }
+        }
         let is_usable = |ip: &IpAddr| ip.is_ipv6() == destination.is_ipv6() && !ip.is_unspecified();
         for src_ip in links
             .iter()
@@ -90,7 +113,11 @@ fn open(destination: SocketAddr) -> io::Result<ClaimSocket> {
     if state.gro_segments() > 1 {
         setsockopt(&socket, UdpGroSegment, &false)?;
     }
-    Ok(ClaimSocket { socket, state })
+    Ok(ClaimSocket {
+        socket,
+        state,
+        keys: Vec::new(),
+    })
 }
 
 #[cfg(test)]
@@ -101,6 +128,26 @@ mod tests {
     use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
     use super::*;
+
+    #[test]
+    fn datagrams_for_other_keys_do_not_reach_the_daemon() {
+        let arbiter = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("loopback is there");
+        let datagram = |key: u64| [&[1][..], &key.to_be_bytes(), &[0; 53]].concat();
+        let mut sockets = ArbiterSockets::default();
+        for key in [7, 8] {
+            let to = arbiter.local_addr().expect("bound");
+            sockets.send(to, &datagram(key), &Addresses::default());
+        }
+        let (_, node) = arbiter.recv_from(&mut [0; 64]).expect("the claim arrives");
+        for key in [9, 7, 8] {
+            arbiter.send_to(&datagram(key), node).expect("sent");
+        }
+        let mut answers = Vec::new();
+        while answers.last() != Some(&datagram(8)) {
+            receive_some(&sockets, &mut answers);
+        }
+        assert_eq!(answers, [datagram(7), datagram(8)]);
+    }
 
     #[test]
     fn answers_that_arrive_as_one_packet_are_delivered_one_by_one() {
@@ -118,20 +165,24 @@ mod tests {
 
         let mut answers: Vec<Vec<u8>> = Vec::new();
         while answers.concat() != b"onetwo" {
-            let socket = sockets
-                .descriptors()
-                .next()
-                .expect("the claim has opened it");
-            let limit = Timespec {
-                tv_sec: 60,
-                tv_nsec: 0,
-            };
-            assert_eq!(
-                poll(&mut [PollFd::new(&socket, PollFlags::IN)], Some(&limit)),
-                Ok(1)
-            );
-            sockets.receive(|answer| answers.push(answer.to_vec()));
+            receive_some(&sockets, &mut answers);
         }
         assert_eq!(answers, [b"one", b"two"]);
+    }
+
+    fn receive_some(sockets: &ArbiterSockets, answers: &mut Vec<Vec<u8>>) {
+        let socket = sockets
+            .descriptors()
+            .next()
+            .expect("the claim has opened it");
+        let limit = Timespec {
+            tv_sec: 60,
+            tv_nsec: 0,
+        };
+        assert_eq!(
+            poll(&mut [PollFd::new(&socket, PollFlags::IN)], Some(&limit)),
+            Ok(1)
+        );
+        sockets.receive(|answer| answers.push(answer.to_vec()));
     }
 }

@@ -11,11 +11,17 @@ use libc::{
     BPF_ABS, BPF_ALU, BPF_AND, BPF_B, BPF_H, BPF_JEQ, BPF_JGE, BPF_JMP, BPF_K, BPF_LD, BPF_LEN,
     BPF_RET, BPF_W, SKF_AD_OFF, SKF_AD_RANDOM, SKF_NET_OFF,
 };
-use protocol::crypto::{Header, OVERHEAD_BYTES};
+use protocol::{
+    arbiter::ArbiterKeyId,
+    crypto::{Header, OVERHEAD_BYTES},
+};
 use socket2::{SockFilter, SockRef};
 
 /// One in this many mismatching datagrams passes; a power of two.
 const SAMPLE: u32 = 64;
+
+/// The result that keeps all bytes of a datagram.
+const ALL: u32 = u32::MAX;
 
 /// The program sees the UDP header, too.
 const UDP_BYTES: u32 = 8;
@@ -42,16 +48,34 @@ pub(super) fn attach(io: &UdpSocket, filter: &PacketFilter) -> std::io::Result<(
     SockRef::from(io).attach_filter(&program(filter.cluster_tag, offset, endings))
 }
 
-/// `offset`: where the IP header has the last four bytes of the source. Jumps count from the next
-/// instruction: first if the condition holds, then if not.
+/// Lets only datagrams pass that name one of these keys of arbiters. An answer may come from any
+/// address, because of NAT.
+pub(super) fn attach_for_arbiters(io: &UdpSocket, keys: &[ArbiterKeyId]) -> std::io::Result<()> {
+    // The id follows the version. Its last four bytes are enough for a filter that only saves work.
+    let mut program = vec![step(BPF_LD | BPF_W | BPF_ABS, UDP_BYTES + 5)];
+    for key in keys {
+        program.extend([
+            jump(BPF_JEQ, key.0 as u32, 0, 1),
+            step(BPF_RET | BPF_K, ALL),
+        ]);
+    }
+    program.push(step(BPF_RET | BPF_K, 0));
+    SockRef::from(io).attach_filter(&program)
+}
+
+fn step(code: u32, k: u32) -> SockFilter {
+    SockFilter::new(code as u16, 0, 0, k)
+}
+
+/// Jumps count from the next instruction: `yes` if the condition holds, and else `no`.
+fn jump(condition: u32, k: u32, yes: u8, no: u8) -> SockFilter {
+    SockFilter::new((BPF_JMP | condition | BPF_K) as u16, yes, no, k)
+}
+
+/// `offset`: where the IP header has the last four bytes of the source.
 fn program(cluster_tag: u16, offset: i32, endings: impl Iterator<Item = u32>) -> Vec<SockFilter> {
-    const ALL: u32 = u32::MAX;
     let shortest = UDP_BYTES + u32::try_from(OVERHEAD_BYTES).unwrap_or_default();
     let random = SKF_AD_OFF.wrapping_add(SKF_AD_RANDOM).cast_unsigned();
-    let step = |code: u32, k| SockFilter::new(code as u16, 0, 0, k);
-    let jump = |condition: u32, k, yes, no| {
-        SockFilter::new((BPF_JMP | condition | BPF_K) as u16, yes, no, k)
-    };
     let mut program = vec![
         step(BPF_LD | BPF_W | BPF_LEN, 0),
         jump(BPF_JGE, shortest, 0, 6),
