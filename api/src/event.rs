@@ -368,6 +368,12 @@ events! {
         /// The address of the machine that was refused.
         second: IpAddr,
     },
+    /// A peer has sent its sender keys in answer to a request that this node has not made. So
+    /// another machine has the cluster key, and poses as this node.
+    UnrequestedKeys "unrequested_keys" {
+        /// The peer.
+        peer: u32,
+    },
     /// This machine was restored from a memory snapshot, or cloned.
     Copied "copied",
     /// Part of the state directory cannot be written.
@@ -443,6 +449,7 @@ impl NodeEvent {
             | Self::PeerPoor { peer, .. }
             | Self::PeerGood { peer }
             | Self::Rejected { peer, .. }
+            | Self::UnrequestedKeys { peer }
             | Self::AddressTaken { peer } => vec![*peer],
             Self::Admitted { target, .. }
             | Self::PauseExpected { target, .. }
@@ -549,6 +556,7 @@ impl NodeEvent {
             | Self::SlowToken { .. }
             | Self::DuplicateNode { .. }
             | Self::AddressTaken { .. }
+            | Self::UnrequestedKeys { .. }
             | Self::Copied => self.kind().name(),
             _ => return None,
         })

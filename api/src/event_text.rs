@@ -232,6 +232,12 @@ fn sentence(event: &NodeEvent) -> String {
              disconnect that machine, run `corosyncctl node remove {name}`, copy a new key from \
              corosync-keygen to all nodes over SSH, and run `corosyncctl reload`"
         ),
+        UnrequestedKeys { peer } => format!(
+            "node {peer} has sent its keys in answer to a request that this node has not made: a \
+             machine with the cluster key poses as this node, and can read the traffic. Unless \
+             that is a clone of this machine, copy a new key from corosync-keygen to all nodes \
+             over SSH, and run `corosyncctl reload`"
+        ),
         Copied => "this machine was restored from a memory snapshot, or cloned".to_owned(),
         DiskFailed { error, .. } => error.clone(),
         DiskWorks { files } => match files {

@@ -200,6 +200,8 @@ causes! {
     OldKey "old_key" => Other
     /// An invitation was used twice.
     InvitationReused "invitation_reused" => Other
+    /// A machine with the cluster key has asked for sender keys in the name of a node.
+    UnrequestedKeys "unrequested_keys" => Other
     /// A node runs an older release than others.
     OldVersion "old_version" => Setup
     /// The token timeout is too short for the network.

@@ -140,9 +140,8 @@ fn recent(timeline: &Timeline<'_>, incident: &Incident) -> Option<Finding> {
         ReloadRefused if last_reload(timeline) == Some(EventKind::Reloaded) => return None,
         Paused if problem.measure < Some(Measure::time(timeline.timeout)) => Severity::Note,
         Paused | Crashed | Rebooted | Restarted | Exited | ClientDropped | SlowMachine
-        | Duplicate | InvitationReused | ClockSet | ReloadRefused | SelectiveLoss | Fenced => {
-            Severity::Warning
-        }
+        | Duplicate | InvitationReused | UnrequestedKeys | ClockSet | ReloadRefused
+        | SelectiveLoss | Fenced => Severity::Warning,
         cause if cause.is_planned() || cause.class() == Class::Other => return None,
         _ if incident.count >= OFTEN => Severity::Warning,
         _ if incident.effects.is_empty() => return None,

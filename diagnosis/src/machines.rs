@@ -55,6 +55,7 @@ fn momentary(row: Row<'_>) -> Option<Symptom<'_>> {
         NodeEvent::Slow { .. } => on(Cause::SlowMachine, row.node),
         NodeEvent::ClientCutOff { .. } => on(Cause::ClientDropped, row.node),
         NodeEvent::InvitationReused { .. } => on(Cause::InvitationReused, row.node),
+        NodeEvent::UnrequestedKeys { .. } => on(Cause::UnrequestedKeys, row.node),
         NodeEvent::QuorumForced { by, .. } => on(Cause::QuorumForced, by),
         NodeEvent::DuplicateNode { target, .. } => on(Cause::Duplicate, target),
         NodeEvent::ReloadRefused { .. } => on(Cause::ReloadRefused, row.subjects()[0]),

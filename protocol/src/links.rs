@@ -225,6 +225,12 @@ pub enum LinkEvent {
         /// The address from which the refused node sends.
         source: SocketAddr,
     },
+    /// The peer has granted its sender keys to a request in this node's name that this node has not
+    /// made. Reports about one peer are throttled.
+    UnrequestedKeys {
+        /// The peer.
+        node: NodeId,
+    },
     /// The memory of this node was rolled back or cloned. It must start again as a new incarnation.
     /// Its links are dead from now on.
     Cloned,

@@ -1074,6 +1074,7 @@ impl Executive {
             LinkEvent::AddressTaken { .. }
             | LinkEvent::DuplicateNode { .. }
             | LinkEvent::Unanswered { .. }
+            | LinkEvent::UnrequestedKeys { .. }
             | LinkEvent::Losses { .. }
             | LinkEvent::PathMtu { .. } => {}
             LinkEvent::KeyAdopted => self.out.effect(Effect::File(FileRequest::AdoptKey)),

@@ -64,6 +64,7 @@ pub(crate) fn log_event_in(what: &NodeEvent, context: &EventContext) {
         | Kind::PeerGood
         | Kind::Rejected
         | Kind::DuplicateNode
+        | Kind::UnrequestedKeys
         | Kind::AddressTaken => log!("protocol::links::event"),
         Kind::QuorumLost
         | Kind::QuorumMissing
@@ -84,7 +85,9 @@ pub(crate) fn log_event_in(what: &NodeEvent, context: &EventContext) {
 
 fn level(event: &NodeEvent) -> Level {
     match event {
-        NodeEvent::InvitationReused { .. } | NodeEvent::Copied => Level::ERROR,
+        NodeEvent::InvitationReused { .. }
+        | NodeEvent::UnrequestedKeys { .. }
+        | NodeEvent::Copied => Level::ERROR,
         NodeEvent::Stopped { cause, .. } if *cause == StopCause::DuplicateNode => Level::ERROR,
         NodeEvent::PeerDown { cause, .. } if *cause == PeerLoss::BaseSizeLost => Level::WARN,
         // The error that ends a daemon has its own line, and the ring adapts to a path MTU.

@@ -120,6 +120,7 @@ pub(crate) const fn message_id(kind: EventKind) -> &'static str {
         EventKind::DuplicateNode => "46fcca7996714236ae2c7cf911f301a6",
         EventKind::AddressTaken => "3034619ce7e148f9a7512410a15eed5b",
         EventKind::InvitationReused => "5d1c7be04f8a4e6b93a2c60d7e41f8b5",
+        EventKind::UnrequestedKeys => "1a25045e8be44f79ad562e3c90dd2950",
         EventKind::Copied => "06ce07f2595a49dd99dd64d643e11e23",
         EventKind::DiskFailed => "eea8c13cf41646368324b3ed2a970841",
         EventKind::DiskWorks => "8f3cb1640a4e4db083cf1e5ae339c6ab",

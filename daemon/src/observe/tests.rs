@@ -192,6 +192,7 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
             time: "2026-11-20T12:03:18Z".to_owned(),
             second: address.ip(),
         },
+        NodeEvent::UnrequestedKeys { peer: node },
         NodeEvent::Copied,
         NodeEvent::DiskFailed {
             files,

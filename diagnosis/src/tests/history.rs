@@ -413,6 +413,11 @@ fn other_reports_are_named_once_with_their_node() {
         ),
         (Kind::InvitationReused, json!({}), Cause::InvitationReused),
         (
+            Kind::UnrequestedKeys,
+            json!({ "peer": 2 }),
+            Cause::UnrequestedKeys,
+        ),
+        (
             Kind::ReloadRefused,
             json!({ "nodes": [2] }),
             Cause::ReloadRefused,

@@ -63,6 +63,7 @@ pub(super) struct Endpoint {
 pub(super) enum Fault {
     Duplicate,
     Cloned,
+    UnrequestedKeys,
     NarrowPath(LinkId),
 }
 

@@ -60,7 +60,17 @@ pub enum Kind {
     /// follows the frame.
     KeyRequest,
     /// The second message, with the sender keys.
-    KeyGrant,
+    KeyGrant(RequestId),
+}
+
+/// Names the key request that a grant answers. Nobody can make another request with the same id and
+/// still read its answer.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct RequestId {
+    /// The incarnation that the request has named as its sender.
+    pub session: BootId,
+    /// The first 8 bytes of its ephemeral public key.
+    pub ephemeral: u64,
 }
 
 /// A link frame. An answer is as long as its request, up to the base size.
@@ -75,8 +85,8 @@ pub enum Kind {
 /// | 2      | oldest         | the oldest version that the sender speaks, see [`Versions`] |
 /// | 3      | newest         | the newest one                                            |
 /// | 4..12  | challenge      | the sender's, to be echoed                                |
-/// | 12..20 | echo session   | [`Echo::session`]; zero in the kinds without an echo |
-/// | 20..28 | echo challenge | [`Echo::challenge`]; zero in the kinds without an echo |
+/// | 12..20 | echo session   | [`Echo::session`]; in a key grant, [`RequestId`] takes both fields |
+/// | 20..28 | echo challenge | [`Echo::challenge`]; both are zero in the other kinds |
 /// | 28..40 | tally          | [`Tally`]: sent, seen, received                           |
 /// | 40..44 | sender key     | the number of the sender's current key                    |
 /// | 44..   | padding        | zeros; tests whether a datagram of this size passes       |
@@ -124,7 +134,7 @@ impl LinkFrame {
     /// The echo, if this kind has one.
     pub const fn echo(&self) -> Option<Echo> {
         match self.kind {
-            Kind::Hello | Kind::Crashed | Kind::KeyRequest | Kind::KeyGrant => None,
+            Kind::Hello | Kind::Crashed | Kind::KeyRequest | Kind::KeyGrant(_) => None,
             Kind::Ping(echo) | Kind::Pong(echo) | Kind::Probe(echo) | Kind::Refused(echo) => {
                 Some(echo)
             }
@@ -133,7 +143,13 @@ impl LinkFrame {
 
     /// Encodes the frame without padding.
     pub fn encode(&self) -> [u8; Self::BYTES] {
-        let echo = self.echo().unwrap_or(NO_ECHO);
+        let echo = match self.kind {
+            Kind::KeyGrant(request) => Echo {
+                session: request.session,
+                challenge: Challenge(request.ephemeral),
+            },
+            _ => self.echo().unwrap_or(NO_ECHO),
+        };
         let mut bytes = [0; Self::BYTES];
         bytes[0] = match self.kind {
             Kind::Hello => 1,
@@ -143,7 +159,7 @@ impl LinkFrame {
             Kind::Refused(_) => 5,
             Kind::Crashed => 7,
             Kind::KeyRequest => 8,
-            Kind::KeyGrant => 9,
+            Kind::KeyGrant(_) => 9,
         };
         bytes[1] = self.avoided;
         bytes[2..4].copy_from_slice(&[self.versions.oldest, self.versions.newest]);
@@ -181,8 +197,11 @@ impl LinkFrame {
             1 if echo == NO_ECHO => Kind::Hello,
             7 if echo == NO_ECHO => Kind::Crashed,
             8 if echo == NO_ECHO => Kind::KeyRequest,
-            9 if echo == NO_ECHO => Kind::KeyGrant,
-            1 | 7..=9 => return Err(LinkFrameError::Reserved),
+            9 => Kind::KeyGrant(RequestId {
+                session: echo.session,
+                ephemeral: echo.challenge.0,
+            }),
+            1 | 7 | 8 => return Err(LinkFrameError::Reserved),
             2 => Kind::Ping(echo),
             3 => Kind::Pong(echo),
             4 => Kind::Probe(echo),

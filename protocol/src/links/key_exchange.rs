@@ -13,9 +13,9 @@
 //! accepted cluster key, and that it has not declared retired since. Each link frame names the
 //! sender's current key, so a node learns within a heartbeat that it must ask again.
 
-use std::time::Duration;
+use std::{collections::VecDeque, time::Duration};
 
-use super::{endpoint::Endpoint, keyring::Keyring};
+use super::{endpoint::Endpoint, frame::RequestId, keyring::Keyring};
 use crate::{
     crypto::{
         ClusterSecret, Fingerprint, Opener, SenderKeys,
@@ -174,6 +174,35 @@ impl KeyExchange {
             opener.keys = None;
             self.due = now;
         }
+    }
+}
+
+/// The latest requests of this node to one peer. Late and repeated grants for them are usual. A
+/// grant for another one shows that somebody has asked in this node's name.
+#[derive(Debug, Default)]
+pub(super) struct OwnRequests(VecDeque<RequestId>);
+
+impl OwnRequests {
+    /// A new request needs a new session or key, so no answer is as late as this many.
+    const MAX: usize = 16;
+
+    pub(super) fn add(&mut self, request: RequestId) {
+        if !self.contains(request) {
+            self.0.truncate(Self::MAX - 1);
+            self.0.push_front(request);
+        }
+    }
+
+    pub(super) fn contains(&self, request: RequestId) -> bool {
+        self.0.contains(&request)
+    }
+}
+
+/// The id of a key request of this member.
+pub(super) fn request_id(from: Member, request: &[u8]) -> RequestId {
+    RequestId {
+        session: from.boot,
+        ephemeral: request.first_chunk().copied().map_or(0, u64::from_be_bytes),
     }
 }
 

@@ -7,9 +7,9 @@ use super::{
     Recipients, TokenVisit,
     challenges::NEVER,
     endpoint::{Endpoint, Fault, Hellos},
-    frame::{Challenge, Echo, Kind, LinkFrame},
+    frame::{Challenge, Echo, Kind, LinkFrame, RequestId},
     health::Health,
-    key_exchange,
+    key_exchange::{self, OwnRequests},
     link::{Link, Remote},
     prober::{Check, Pace},
     selection::{Selection, set_of},
@@ -30,6 +30,7 @@ pub(super) struct Peer {
     pub(super) links: Vec<Link>,
     pub(super) session: Session,
     pub(super) selection: Selection,
+    key_requests: OwnRequests,
     role: RingRole,
     /// Until then, the token of a ring that has ended was a sign that the peer is alive.
     vouched: Instant,
@@ -60,6 +61,7 @@ impl Peer {
             links,
             session,
             selection,
+            key_requests: OwnRequests::default(),
             role: RingRole::Outside,
             vouched: Instant::ZERO,
         }
@@ -258,11 +260,13 @@ impl Peer {
             Kind::KeyRequest => {
                 key_exchange::grant(&mut local.keyring, [claim.member, local.me], rest)
                     .map(|grant| {
-                        local.post_handshake(self.node, claim.source, Kind::KeyGrant, &grant);
+                        let kind = Kind::KeyGrant(key_exchange::request_id(claim.member, rest));
+                        local.post_handshake(self.node, claim.source, kind, &grant);
                     })
                     .is_some()
             }
-            Kind::KeyGrant => {
+            Kind::KeyGrant(request) => {
+                self.check_grant(local, request);
                 let Session {
                     opener, exchange, ..
                 } = &mut self.session;
@@ -290,8 +294,23 @@ impl Peer {
         let Some(request) = self.session.exchange.poll_request(local, peer, timeout) else {
             return;
         };
+        self.key_requests
+            .add(key_exchange::request_id(local.me, request));
         for link in self.links.iter().filter(|link| link.is_connected()) {
             local.post_handshake(self.node, link.to, Kind::KeyRequest, request);
+        }
+    }
+
+    /// Reports a grant that this node has not asked for. All holders of the cluster key can forge
+    /// its link frames, and one forged request gets them the peer's sender keys without a trace in
+    /// the membership. Only the answer, which goes to the listed address, gives that away.
+    fn check_grant(&self, local: &mut Endpoint, request: RequestId) {
+        // The peer may still answer the previous incarnation.
+        let is_forged = request.session == local.me.boot && !self.key_requests.contains(request);
+        if is_forged && local.may_report(self.node, Fault::UnrequestedKeys) {
+            local
+                .events
+                .push_back(LinkEvent::UnrequestedKeys { node: self.node });
         }
     }
 

@@ -265,6 +265,9 @@ impl Reporter {
                 target: incumbent.node.get(),
                 source,
             }),
+            LinkEvent::UnrequestedKeys { node } => {
+                Some(NodeEvent::UnrequestedKeys { peer: node.get() })
+            }
             LinkEvent::AddressTaken { node } => Some(NodeEvent::AddressTaken { peer: node.get() }),
             LinkEvent::PathMtu {
                 node,

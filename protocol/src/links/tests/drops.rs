@@ -391,7 +391,10 @@ fn any_link_frame() -> impl Strategy<Value = LinkFrame> {
             2 => Kind::Pong(echo),
             3 => Kind::Probe(echo),
             4 => Kind::KeyRequest,
-            5 => Kind::KeyGrant,
+            5 => Kind::KeyGrant(frame::RequestId {
+                session: echo.session,
+                ephemeral: echo.challenge.0,
+            }),
             _ => Kind::Refused(echo),
         },
         avoided,

@@ -289,7 +289,11 @@ fn link_frames_of_earlier_releases_are_read() {
         challenge: Challenge(2),
     };
     let kinds = [Kind::Ping, Kind::Pong, Kind::Probe, Kind::Refused].map(|kind| kind(echo));
-    let examples = [Kind::Hello, Kind::Crashed, Kind::KeyRequest, Kind::KeyGrant]
+    let grant = Kind::KeyGrant(frame::RequestId {
+        session: BootId(1),
+        ephemeral: 2,
+    });
+    let examples = [Kind::Hello, Kind::Crashed, Kind::KeyRequest, grant]
         .into_iter()
         .chain(kinds)
         .map(|kind| {

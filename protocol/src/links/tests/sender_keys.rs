@@ -104,18 +104,13 @@ fn a_recording_and_the_cluster_key_reveal_no_frame_and_no_key() {
     world.run(ms(5));
     let cluster = settings(1, 3).cluster_secret();
     let frames = link_frames(&world, &cluster);
-    let of_kind = |kind| {
+    let requests = || frames.iter().filter(|it| it.1.kind == Kind::KeyRequest);
+    let grants = || {
         frames
             .iter()
-            .filter(move |(_, frame, _)| frame.kind == kind)
+            .filter(|it| matches!(it.1.kind, Kind::KeyGrant(_)))
     };
-    assert_eq!(
-        (
-            of_kind(Kind::KeyRequest).count(),
-            of_kind(Kind::KeyGrant).count()
-        ),
-        (6, 6)
-    );
+    assert_eq!((requests().count(), grants().count()), (6, 6));
     assert!(
         frames
             .iter()
@@ -124,8 +119,8 @@ fn a_recording_and_the_cluster_key_reveal_no_frame_and_no_key() {
 
     // The listener plays each side of each handshake with all that it knows. Only the private keys
     // are lacking.
-    for (asker, _, request) in of_kind(Kind::KeyRequest) {
-        for (giver, _, grant) in of_kind(Kind::KeyGrant) {
+    for (asker, _, request) in requests() {
+        for (giver, _, grant) in grants() {
             let members = [asker, giver].map(|header| Member {
                 node: header.sender,
                 boot: header.session,
@@ -328,9 +323,34 @@ fn recorded_requests_get_no_handshake() {
         assert!(
             frames
                 .iter()
-                .all(|(_, frame, _)| !matches!(frame.kind, Kind::KeyRequest | Kind::KeyGrant))
+                .all(|(_, frame, _)| !matches!(frame.kind, Kind::KeyRequest | Kind::KeyGrant(_)))
         );
     }
+}
+
+#[test]
+fn a_request_in_the_name_of_a_node_raises_an_alarm_there_and_its_own_do_not() {
+    let alarms = |world: &mut World| {
+        let events = world.host(2).take_events();
+        let alarm = LinkEvent::UnrequestedKeys { node: node(1) };
+        events.iter().filter(|event| **event == alarm).count()
+    };
+    let mut world = World::together(2);
+    world.run(SENDER_KEY_TIME + ms(5_000));
+    assert_eq!(alarms(&mut world), 0);
+
+    // A holder of the cluster key can produce the same packet.
+    let (local, members) = (&mut world.host(2).links.local, [member(2, 2), member(1, 1)]);
+    let mut forged = handshake(
+        Role::Initiator,
+        local.keyring.present(),
+        members,
+        &Key::new([9; 32]),
+    );
+    let request = forged.write(&[0; SenderKeys::BYTES]).unwrap();
+    local.post_handshake(node(1), placed(home(1)), Kind::KeyRequest, &request);
+    world.run(ms(1_000));
+    assert_eq!(alarms(&mut world), 1);
 }
 
 #[test]
