@@ -9,7 +9,9 @@ use std::{
 
 use clap::Subcommand;
 use config::keyfile;
-use corosync_client::admin::{ClientError, Command, ErrorKind, NodeState, RejectCause};
+use corosync_client::admin::{
+    ClientError, Command, ErrorKind, NodeState, RejectCause, list_rejections,
+};
 use serde::Serialize;
 
 use super::{
@@ -62,23 +64,12 @@ pub(super) fn run(key: &Key, daemon: &Daemon, as_json: bool) -> Result<Exit, Fai
 }
 
 fn rotate(daemon: &Daemon, force: bool, as_json: bool) -> Result<Exit, Failure> {
-    let admin = daemon.admin();
-    let is_readable = admin
-        .setting("totem.crypto_cipher")?
-        .is_some_and(|cipher| cipher == "none");
-    // A script may come here while the removal of a node is still being settled.
-    let until = Instant::now() + daemon.timeout();
-    while let Err(error) = admin.run(&Command::RotateKey { force }) {
-        let is_in_progress =
-            matches!(&error, ClientError::Daemon(it) if it.kind == ErrorKind::InProgress);
-        if !is_in_progress || Instant::now() >= until {
-            let unknown = "when the nodes are connected again, they settle on one key by \
-                           themselves, so do not copy key files: `corosyncctl key status` shows \
-                           the keys";
-            let rejected = "the cluster key was not rotated";
-            return command::tell_failure(daemon, error, rejected, unknown, as_json);
-        }
-        thread::sleep(Duration::from_millis(50));
+    let is_readable = is_readable(daemon)?;
+    if let Err(error) = request_rotation(daemon, force) {
+        let unknown = "when the nodes are connected again, they settle on one key by themselves, \
+                       so do not copy key files: `corosyncctl key status` shows the keys";
+        let rejected = "the cluster key was not rotated";
+        return command::tell_failure(daemon, error, rejected, unknown, as_json);
     }
     if force {
         command::await_quorum(daemon)?;
@@ -95,6 +86,57 @@ fn rotate(daemon: &Daemon, force: bool, as_json: bool) -> Result<Exit, Failure> 
         "all nodes of the ring use the new cluster key",
     )
     .print(as_json)
+}
+
+/// Rotates the key that a removed node knows. Returns what has become of that, as a sentence. The
+/// removal stands in any case.
+pub(super) fn rotate_after_removal(daemon: &Daemon) -> String {
+    const KNOWN: &str = "The removed node still has the cluster key";
+    if is_readable(daemon).is_ok_and(|is_readable| is_readable) {
+        return format!(
+            "{KNOWN}, and could read a rotation, because totem.crypto_cipher is none. Copy a new \
+             key file to all nodes over ssh, and run `corosyncctl reload`."
+        );
+    }
+    let reason = match request_rotation(daemon, false) {
+        Ok(()) => {
+            return "The cluster key was rotated, so the removed node's is worthless.".to_owned();
+        }
+        Err(ClientError::Daemon(error)) if error.kind == ErrorKind::OutcomeUnknown => {
+            return "It is not known whether the cluster key was rotated. When the nodes are \
+                    connected again, run `corosyncctl key rotate`."
+                .to_owned();
+        }
+        Err(ClientError::Daemon(error)) if !error.rejections.is_empty() => {
+            list_rejections(&error.rejections)
+        }
+        Err(error) => error.to_string(),
+    };
+    format!(
+        "{KNOWN}: run `corosyncctl key rotate` when all nodes are members. That has failed now:\n{}",
+        reason.trim_end()
+    )
+}
+
+/// Whether anyone with the present key can read the next one in the traffic.
+fn is_readable(daemon: &Daemon) -> Result<bool, ClientError> {
+    let cipher = daemon.admin().setting("totem.crypto_cipher")?;
+    Ok(cipher.is_some_and(|cipher| cipher == "none"))
+}
+
+/// Waits while the daemon is busy with another change, such as the removal of a node.
+fn request_rotation(daemon: &Daemon, force: bool) -> Result<(), ClientError> {
+    let until = Instant::now() + daemon.timeout();
+    loop {
+        match daemon.admin().run(&Command::RotateKey { force }) {
+            Err(ClientError::Daemon(error))
+                if error.kind == ErrorKind::InProgress && Instant::now() < until =>
+            {
+                thread::sleep(Duration::from_millis(50));
+            }
+            outcome => return outcome,
+        }
+    }
 }
 
 /// The keys of the nodes.

@@ -17,7 +17,7 @@ use super::{
     command::{self, Outcome, Report},
     config::{File, Force, NodeEntry, refused, report},
     findings::time_in_words,
-    print,
+    key, print,
     style::{Text, Tone, heading, plain},
 };
 use crate::{Failure, local_daemon::Daemon, say, watchdog};
@@ -51,7 +51,10 @@ pub(crate) enum Node {
         /// The name of the node.
         name: String,
     },
-    /// Remove a node from the cluster. Its daemon stops.
+    /// Remove a node from the cluster, and rotate the cluster key. Its daemon stops.
+    ///
+    /// The rotation needs all remaining nodes. If it is not possible, the node is removed anyway,
+    /// and the command says what to do. Disconnect a machine that may be hostile first.
     Remove {
         /// The name of the node, or its nodeid.
         name: String,
@@ -351,22 +354,33 @@ fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Ex
              `corosyncctl status` shows this"
         )));
     }
-    if !as_json {
-        say(
-            "The removed node still has the cluster key. Run `corosyncctl key rotate` to \
-             invalidate it. If that machine may be hostile, disconnect it first.",
+    let done = if member == Some(own) {
+        "this node was removed from the cluster".to_owned()
+    } else {
+        format!("{name} was removed from the cluster")
+    };
+    let mut lines = vec![done];
+    if file.state.host.config.key.is_some() {
+        lines.push(if member == Some(own) {
+            "It still has the cluster key, and can no longer rotate it: run `corosyncctl key \
+             rotate` on another node."
+                .to_owned()
+        } else {
+            key::rotate_after_removal(daemon)
+        });
+    }
+    if file.text.get("quorum.arbiters").is_some() {
+        lines.push(
+            "It knows the secrets of the arbiters. If you do not trust that machine, replace each \
+             with `corosyncctl arbiter add --replace`."
+                .to_owned(),
         );
     }
     if member == Some(own) {
         // The local daemon is stopping and no longer responds.
-        return Report::new(Outcome::Applied, "this node was removed from the cluster")
-            .print(as_json);
+        return Report::new(Outcome::Applied, lines.join("\n")).print(as_json);
     }
-    report(
-        daemon,
-        as_json,
-        &format!("{name} was removed from the cluster"),
-    )
+    report(daemon, as_json, &lines.join("\n"))
 }
 
 /// Parses a time such as `90s`, `10m` or `2h`.

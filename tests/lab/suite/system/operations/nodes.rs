@@ -34,6 +34,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [] a_node_moves_and_is_renamed_and_removed_while_the_others_go_on,
         [] a_node_that_was_away_gets_the_newer_configuration_although_it_does_not_know_all_nodes,
         [] running_nodes_are_removed_down_to_one_that_has_quorum,
+        [] a_removal_says_why_it_cannot_rotate_the_key,
         [] a_change_is_applied_everywhere_or_nowhere,
         [] nodes_keep_their_own_local_settings_through_changes_and_catching_up,
         [] a_change_is_made_neither_from_an_older_file_nor_without_quorum,
@@ -350,6 +351,8 @@ fn a_node_moves_and_is_renamed_and_removed_while_the_others_go_on() {
 
     succeed(&cluster, 1, &["node", "remove", "gamma"]);
     assert_eq!(cluster.node_mut(3).wait_end(), Ended::Exit(0));
+    let key = |number| fs::read(cluster.node(number).directory().join("authkey")).expect("a key");
+    assert!(key(1) == key(2) && key(1) != key(3), "the key is rotated");
     wait_members(&cluster, &[1, 2]);
     let left = fs::read_to_string(cluster.node(3).config()).expect("read what is left");
     assert!(
@@ -377,6 +380,26 @@ fn running_nodes_are_removed_down_to_one_that_has_quorum() {
     }
     wait_members(&cluster, &[1]);
     succeed(&cluster, 1, &["config", "set", "totem.token", "1500"]);
+}
+
+fn a_removal_says_why_it_cannot_rotate_the_key() {
+    let mut cluster = start(&Spec {
+        flavour: Flavour::Ours,
+        hosts: true,
+        nodes: 5,
+        ..Spec::default()
+    });
+    cluster.node_mut(4).kill();
+    cluster.node_mut(5).kill();
+    wait_members(&cluster, &[1, 2, 3]);
+    let (code, said) = ctl(&cluster, 1, &["node", "remove", "node5"]);
+    assert_eq!(code, Some(0), "{said}");
+    assert!(
+        said.contains("still has the cluster key") && said.contains("node 4"),
+        "{said}"
+    );
+    cluster.start_node(4);
+    wait_members(&cluster, &[1, 2, 3, 4]);
 }
 
 fn a_node_that_was_away_gets_the_newer_configuration_although_it_does_not_know_all_nodes() {
