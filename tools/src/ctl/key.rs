@@ -45,9 +45,6 @@ pub(crate) enum Key {
     Status,
 }
 
-/// The directory of relative names of key files.
-const DIRECTORY: &str = "/etc/corosync";
-
 pub(super) fn run(key: &Key, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     match key {
         Key::Rotate { force } => rotate(daemon, *force, as_json),
@@ -197,7 +194,9 @@ impl Status {
             .setting("totem.keyfile")?
             .unwrap_or_else(|| keyfile::NAME.to_owned());
         let file = File::read(
-            Path::new(DIRECTORY).join(path),
+            Path::new(&local.host.config.file)
+                .with_file_name("")
+                .join(path),
             local.cluster_name.as_deref().unwrap_or_default(),
         );
         let status = Self {
