@@ -110,12 +110,9 @@ async fn serve_local(listener: UnixListener, routes: Routes, access: &Mutex<Acce
     let (arrive, arrivals) = mpsc::channel(1);
     tokio::spawn(serve_arrivals(arrivals, routes));
     let mut silent = Connections::new(SILENT_MAX);
-    let mut budget = CpuBudget::new();
     let mut refused = VecDeque::new();
     loop {
         let accepted = listener.accept().await;
-        // Responses have their own limits. Unauthorised users can cause only what follows.
-        budget.skip();
         match accepted.map(|(stream, _)| (identify(&stream, access), stream)) {
             Ok((Some(caller), stream)) => {
                 let stream = Untrusted::new(stream);
@@ -134,7 +131,6 @@ async fn serve_local(listener: UnixListener, routes: Routes, access: &Mutex<Acce
             }
             Err(_) => sleep(RETRY).await,
         }
-        budget.limit().await;
         tokio::task::yield_now().await;
     }
 }

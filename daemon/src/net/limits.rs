@@ -63,11 +63,6 @@ impl CpuBudget {
         }
     }
 
-    /// Excludes the CPU time that the thread has used so far.
-    pub(crate) fn skip(&mut self) {
-        self.counted = cpu_time();
-    }
-
     /// Waits if the thread has used more than its share.
     pub(crate) async fn limit(&mut self) {
         let total = cpu_time();

@@ -9,8 +9,8 @@
 //! and tears them down.
 //!
 //! ```text
-//! connect -> budget -> quota, turn -> hello -> access rules -> Create -> answer -> client maps -> Unlink -> Admitted -> loop
-//!                                                              close the socket <- Free <- AcceptorCommand::Close <- loop
+//! connect -> quota, turn -> hello -> access rules -> Create -> answer -> client maps -> Unlink -> Admitted -> loop
+//!                                                    close the socket <- Free <- AcceptorCommand::Close <- loop
 //! ```
 
 mod handshakes;
@@ -179,7 +179,7 @@ impl Acceptor {
             let rules = &self.policy.rules;
             self.listeners.accept_waiting(now, |socket, service| {
                 self.handshakes
-                    .enter(now, socket, service, rules, &mut self.resources)
+                    .enter(now, socket, service, rules, &mut self.resources);
             });
             let now = Instant::now();
             for number in self.handshakes.due(now) {

@@ -153,6 +153,6 @@ fn stream() -> Result<OwnedFd, Errno> {
     net::socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)
 }
 
-/// Length of the accept queue. It must take all connections of a flood during
-/// the acceptor's `FLOOD_PAUSE`. The system's limit is 4,096 by default.
+/// Length of the accept queue. It must take the connections of a flood while the acceptor waits for
+/// a CPU. The system's limit is 4,096 by default.
 const BACKLOG: i32 = 4096;

@@ -87,10 +87,9 @@ impl Handshakes {
         service: Service,
         rules: &AccessRules,
         resources: &mut Resources,
-    ) -> Result<(), OverQuota> {
+    ) {
         let Ok(credentials) = peer_credentials(socket.as_fd()) else {
-            resources.discard(socket);
-            return Ok(());
+            return resources.discard(socket);
         };
         self.last_number += 1;
         let peer = LocalPeer {
@@ -107,8 +106,7 @@ impl Handshakes {
                     let Credentials { uid, pid, .. } = credentials;
                     warn!(%service, uid, pid, reason, suppressed, "refused a client connection");
                 }
-                resources.discard(peer.socket);
-                return Err(OverQuota(reason));
+                return resources.discard(peer.socket);
             }
         };
         self.keep(PendingConnection {
@@ -119,7 +117,6 @@ impl Handshakes {
             due: turn,
             until: turn + self.hello_timeout,
         });
-        Ok(())
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {

@@ -1,8 +1,8 @@
-//! The listening sockets of all services, and the pace at which connections are accepted.
+//! The listening sockets of all services.
 //!
-//! The kernel cannot reject a user before the connection is accepted, so accepting has a CPU
-//! budget. When the budget is spent, connections wait in the listen backlogs, and the kernel
-//! refuses clients when a backlog is full. They can retry.
+//! The kernel cannot reject a user before the connection is accepted, and libqb's clients fail when
+//! a backlog is full. So a flood is drained as fast as it comes: any pause would hit root's clients,
+//! too. That costs CPU time at normal priority, as the flood itself does.
 
 use std::{
     collections::VecDeque,
@@ -16,15 +16,13 @@ use rustix::{
     event::epoll::{self, EventData, EventFlags},
     io::Errno,
 };
-use throttle::{Share, Throttle};
+use throttle::Throttle;
 use tracing::{info, warn};
 
-use super::resources::OverQuota;
 use crate::{
     message::Service,
     server::{
         listener::{BindError, Holder, Listener},
-        quota::cpu_time,
         stream::Descriptors,
     },
     setup::socket_name,
@@ -43,10 +41,6 @@ pub(super) struct Listeners {
     bind_at: Instant,
     /// Indexes of the sockets that have connections waiting.
     waiting: VecDeque<usize>,
-    /// The CPU budget for accepting connections.
-    share: Share<Instant>,
-    /// Connections that were refused since the last pause for a flood.
-    refused: usize,
     /// No connections are accepted until this time.
     paused_until: Option<Instant>,
     accept_log: Throttle<Instant>,
@@ -67,8 +61,6 @@ impl Listeners {
             taken: Vec::new(),
             bind_at: Instant::now(),
             waiting: VecDeque::new(),
-            share: Share::new(Instant::now()),
-            refused: 0,
             paused_until: None,
             accept_log: Throttle::default(),
             taken_log: Throttle::default(),
@@ -131,67 +123,36 @@ impl Listeners {
         }
     }
 
-    /// Accepts waiting connections until none is left or the CPU budget is spent. Sockets are
-    /// served round-robin, so that a flood on one does not delay clients of the other services.
-    pub(super) fn accept_waiting(
-        &mut self,
-        now: Instant,
-        mut enter: impl FnMut(OwnedFd, Service) -> Result<(), OverQuota>,
-    ) {
-        if self.waiting.is_empty() {
-            return;
-        }
-        let start = cpu_time();
-        let mut used = Duration::ZERO;
+    /// Accepts some connections from each socket that has any, so that a flood on one does not
+    /// delay clients of the other services. The next wait reports those that have more.
+    pub(super) fn accept_waiting(&mut self, now: Instant, mut enter: impl FnMut(OwnedFd, Service)) {
         while let Some(index) = self.waiting.pop_front() {
-            if self.accept_some(index, now, &mut enter) {
-                self.waiting.push_back(index);
-            }
-            used = cpu_time().saturating_sub(start);
-            if used >= SLICE {
-                // The next wait reports the other sockets again.
-                self.waiting.clear();
-            }
-        }
-        let mut rest = self.share.spend(now, used);
-        if self.refused >= FLOOD {
-            self.refused = 0;
-            rest = rest.max(FLOOD_PAUSE);
-        }
-        if !rest.is_zero() {
-            self.pause(now + rest);
+            self.accept_some(index, now, &mut enter);
         }
     }
 
-    /// Accepts some connections from one socket. Returns whether more may wait there.
     fn accept_some(
         &mut self,
         index: usize,
         now: Instant,
-        enter: &mut impl FnMut(OwnedFd, Service) -> Result<(), OverQuota>,
-    ) -> bool {
+        enter: &mut impl FnMut(OwnedFd, Service),
+    ) {
+        let Some(listener) = self.bound.get(index) else {
+            return;
+        };
         for _ in 0..ACCEPTS_MAX {
-            let Some(listener) = self.bound.get(index) else {
-                return false;
-            };
             match listener.accept() {
-                Ok(socket) => {
-                    if enter(socket, listener.service).is_err() {
-                        self.refused += 1;
-                    }
-                }
-                Err(Errno::AGAIN) => return false,
+                Ok(socket) => enter(socket, listener.service),
+                Err(Errno::AGAIN) => return,
                 Err(Errno::INTR | Errno::CONNABORTED) => {}
                 Err(error) => {
                     if let Some(suppressed) = self.accept_log.admit(now, ()) {
                         warn!(%error, suppressed, "cannot accept clients; retrying shortly");
                     }
-                    self.pause(now + ACCEPT_PAUSE);
-                    return false;
+                    return self.pause(now + ACCEPT_PAUSE);
                 }
             }
         }
-        true
     }
 
     /// Accepts no connections until this time. They wait in the listen backlogs.
@@ -265,17 +226,8 @@ fn tell_taken(name: &str, holder: Result<Holder, Errno>) {
 
 /// Maximum number of connections accepted from one socket before moving to the next.
 const ACCEPTS_MAX: usize = 64;
-/// CPU time after which accepting yields to the connections already accepted.
-const SLICE: Duration = Duration::from_millis(5);
 /// How long accepting pauses after running out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// After this number of refused connections, the thread pauses, even if its CPU budget is not
-/// spent.
-const FLOOD: usize = 32;
-/// How long connections then wait in the listen backlogs. Accepting many at once takes less time
-/// than a wake-up for each. The backlogs should not fill up during the pause, because libqb's
-/// clients then fail.
-const FLOOD_PAUSE: Duration = Duration::from_millis(10);
 /// Time between two attempts to bind a name that another process has taken.
 const BIND_RETRY: Duration = Duration::from_millis(500);
 

@@ -173,8 +173,8 @@ fn without_descriptors_clients_wait_and_are_served_afterwards() {
 }
 
 #[test]
-fn a_flood_of_connects_costs_a_tenth_of_a_cpu_and_keeps_nobody_out() {
-    const TEST: &str = "a_flood_of_connects_costs_a_tenth_of_a_cpu_and_keeps_nobody_out";
+fn a_flood_of_connects_keeps_nobody_out() {
+    const TEST: &str = "a_flood_of_connects_keeps_nobody_out";
     if !rustix::process::geteuid().is_root() {
         return println!("skipped: needs root");
     }
@@ -226,54 +226,18 @@ fn a_flood_of_connects_costs_a_tenth_of_a_cpu_and_keeps_nobody_out() {
                 Client::connect(Some(&instance)).map(|_| start.elapsed())
             };
             let waits: Result<Vec<_>, _> = (0..3).map(connect).collect();
-            // Only the CPU time of the thread that accepts counts, so other load does not matter.
-            let (start, before) = (Instant::now(), acceptor_time());
-            std::thread::sleep(Duration::from_secs(1));
-            let (used, elapsed) = (acceptor_time() - before, start.elapsed());
             stop.store(true, Ordering::Relaxed);
             let connected = floods
                 .map(|flood| flood.join().expect("no panic"))
                 .iter()
                 .sum::<u64>();
-            println!(
-                "{connected} connections; root was refused {refused} times; {used:?} in {elapsed:?}"
-            );
+            println!("{connected} connections; root was refused {refused} times");
             println!(
                 "clients that wait connected in {:?}",
                 waits.expect("accepted")
             );
-            assert!(
-                used < elapsed / 10 + Duration::from_millis(30),
-                "{used:?} in {elapsed:?}"
-            );
         });
     });
-}
-
-/// The CPU time of the only thread of this process that accepts connections.
-fn acceptor_time() -> Duration {
-    let tasks = fs::read_dir("/proc/self/task")
-        .expect("there")
-        .flatten()
-        .map(|task| task.path());
-    let is_acceptor = |task: &PathBuf| {
-        fs::read_to_string(task.join("comm")).is_ok_and(|name| name == "acceptor\n")
-    };
-    let task = tasks.into_iter().find(is_acceptor).expect("it runs");
-    let stat = fs::read_to_string(task.join("stat")).expect("it runs");
-    // Time in user mode and in the kernel: fields 14 and 15. The name before them ends with the
-    // last parenthesis.
-    let fields = stat
-        .rsplit(')')
-        .next()
-        .expect("fields")
-        .split_whitespace()
-        .skip(11)
-        .take(2);
-    let ticks = fields
-        .map(|field| field.parse::<u64>().expect("a number"))
-        .sum::<u64>();
-    Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second())
 }
 
 #[test]
