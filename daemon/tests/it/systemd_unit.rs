@@ -71,7 +71,7 @@ fn the_units_have_the_lines_that_security_depends_on() {
             service,
             "Wants=network-online.target run-corosync-ipc.mount",
         ),
-        (service, "CapabilityBoundingSet=CAP_DAC_OVERRIDE"),
+        (service, "CapabilityBoundingSet="),
         (mount, "Options=mode=0711,nosuid,nodev,noexec"),
     ] {
         assert!(unit.lines().any(|found| found == line), "{line}");

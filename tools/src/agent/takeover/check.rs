@@ -316,10 +316,10 @@ const CONFINEMENT: [&str; 11] = [
     "PrivateTmp=yes",
     "PrivateDevices=yes",
     "ProtectKernelTunables=yes",
-    // With group 0 or more capabilities, /proc/PID/root of another process would lead out of these
+    // With group 0 or with capabilities, /proc/PID/root of another process would lead out of these
     // mounts.
     "Group=daemon",
-    "CapabilityBoundingSet=CAP_DAC_OVERRIDE",
+    "CapabilityBoundingSet=",
 ];
 
 /// Without comments and layout, and without what belongs to one node: its directories, its log, its
