@@ -46,7 +46,7 @@ pub use crate::{
     setup::Transport,
     shm::{Credentials, RingError, server::leave_descriptors},
 };
-pub use listener::BindError;
+pub use listener::{BindError, holder_of_admin_socket};
 pub use settings::{AccessRules, GoneCause, Input, Limits, ServerSettings};
 pub use stream::{close_untrusted, read_untrusted};
 

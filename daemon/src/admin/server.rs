@@ -88,12 +88,30 @@ pub(super) fn start_local(
 ) -> io::Result<()> {
     let name = socket_name(instance);
     let listener = bind(format!("@{name}"), UnixListener::from_std, move || {
-        let listener = StdUnixListener::bind_addr(&UnixAddress::from_abstract_name(&name)?)?;
+        let listener = StdUnixListener::bind_addr(&UnixAddress::from_abstract_name(&name)?)
+            .map_err(|error| name_holder(&name, error))?;
         listener.set_nonblocking(true).map(|()| listener)
     });
     spawn("admin", tasks, async move {
         serve_local(listener.await, routes, &access).await;
     })
+}
+
+/// Any user can bind an abstract name while the daemon is stopped.
+fn name_holder(name: &str, error: io::Error) -> io::Error {
+    let is_taken = error.kind() == io::ErrorKind::AddrInUse;
+    match is_taken
+        .then(|| ipc::server::holder_of_admin_socket(name))
+        .flatten()
+    {
+        Some(holder) => io::Error::new(
+            error.kind(),
+            format!(
+                "{holder} has taken the name, and corosyncctl does not work until it exits; `ss -xap` shows it"
+            ),
+        ),
+        None => error,
+    }
 }
 
 /// Serves the metrics and the health check on TCP.

@@ -7,7 +7,7 @@ use std::{
 
 use rustix::{
     io::Errno,
-    net::{self, AddressFamily, SocketFlags, SocketType},
+    net::{self, AddressFamily, SocketAddrUnix, SocketFlags, SocketType},
 };
 
 use super::{
@@ -98,9 +98,12 @@ pub(super) struct Holder {
 impl Holder {
     /// Finds out who has bound the socket of this service.
     pub(super) fn of(instance: Option<&str>, service: Service) -> Result<Self, Errno> {
+        Self::at(&abstract_address(&socket_name(instance, service))?)
+    }
+
+    fn at(address: &SocketAddrUnix) -> Result<Self, Errno> {
         let socket = stream()?;
-        let address = abstract_address(&socket_name(instance, service))?;
-        match net::connect(&socket, &address) {
+        match net::connect(&socket, address) {
             Ok(()) => {
                 // These are the credentials from when it called `listen`.
                 let credentials = peer_credentials(socket.as_fd());
@@ -115,12 +118,12 @@ impl Holder {
             }
             // Its backlog is full, so this connection was refused.
             Err(Errno::AGAIN) => Ok(Self {
-                uid: user_of(&address),
+                uid: user_of(address),
                 pid: None,
                 listens: true,
             }),
             Err(_) => Ok(Self {
-                uid: user_of(&address),
+                uid: user_of(address),
                 pid: None,
                 listens: false,
             }),
@@ -136,6 +139,19 @@ impl Holder {
             Some(false)
         }
     }
+}
+
+/// Who has bound the socket of the admin API with this name, in words for the log.
+pub fn holder_of_admin_socket(name: &str) -> Option<String> {
+    let holder = Holder::at(&SocketAddrUnix::new_abstract_name(name.as_bytes()).ok()?).ok()?;
+    Some(match holder {
+        Holder {
+            pid: Some(pid),
+            uid: Some(uid),
+            ..
+        } => format!("process {pid} of user {uid}"),
+        holder => holder.to_string(),
+    })
 }
 
 impl fmt::Display for Holder {

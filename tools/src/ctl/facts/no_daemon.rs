@@ -40,7 +40,7 @@ pub(super) fn reasons(daemon: &Daemon, error: &ClientError) -> NoDaemon {
 pub(super) fn listener(daemon: &Daemon) -> NoDaemon {
     let error = match daemon.cmap() {
         Err(Error::NotRunning(_)) => None,
-        Ok(_) => Some("the daemon serves its clients, but not its admin socket".to_owned()),
+        Ok(_) => Some("the daemon serves its clients, but not its admin socket; its log says whether another process has taken that".to_owned()),
         Err(error) => Some(error.to_string()),
     };
     NoDaemon {

@@ -27,6 +27,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [DebianCorosync] a_user_may_do_what_its_right_says_and_the_log_says_how_to_permit_more,
         [DebianCorosync] every_request_beyond_a_users_right_is_refused,
         [DebianCorosync] no_client_talks_to_another_users_program_in_place_of_the_daemon,
+        [DebianCorosync] a_user_who_takes_the_name_of_the_admin_socket_is_named,
         [DebianCorosync] metrics_and_history_need_a_right,
     ]
 }
@@ -171,6 +172,32 @@ fn answer(service: Service, id: u8) -> u32 {
         .expect("connected")
         .expect("a reply");
     u32::from_ne_bytes(reply[16..20].try_into().expect("four bytes"))
+}
+
+fn a_user_who_takes_the_name_of_the_admin_socket_is_named() {
+    const SQUATTER: &str = "
+import signal, socket
+name = socket.socket(socket.AF_UNIX)
+name.bind(b'\\0corosync-admin')
+print('bound', flush=True)
+signal.pause()
+";
+    let mut cluster = alone();
+    cluster.node_mut(1).kill();
+    let mut command = cluster.command(1, "setpriv");
+    command
+        .args(AS_OUTSIDER)
+        .args(["/usr/bin/python3", "-c", SQUATTER]);
+    let mut squatter = Program::start(&mut command);
+    squatter.wait_line("bound");
+    cluster.start_node(1);
+    cluster.node_mut(1).wait_ready();
+    cluster
+        .node(1)
+        .wait_log(&format!("of user {OUTSIDER} has taken the name"));
+    let status = cluster.run_on(1, sandbox::program("corosyncctl"), ["status"]);
+    let said = String::from_utf8_lossy(&[status.stdout, status.stderr].concat()).into_owned();
+    assert!(said.contains("but not its admin socket"), "{said}");
 }
 
 fn no_client_talks_to_another_users_program_in_place_of_the_daemon() {
