@@ -193,7 +193,8 @@ impl Admission {
         let message = match command {
             _ if has >= needs => return Ok(()),
             Command::ReplaceConfig { .. } => "only root may change the configuration",
-            _ if needs == Right::Own => "only root may add nodes",
+            Command::Invite(_) | Command::Revoke { .. } => "only root may add nodes",
+            _ if needs == Right::Own => "only root may do that",
             _ => {
                 "this user may not do that: set may = \"manage\" in its uidgid section, or run \
                  the command as root"
