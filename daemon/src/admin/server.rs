@@ -479,6 +479,36 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn only_root_may_send_a_large_body() {
+        let daemon = Daemon::new("body", 1);
+        let body = " ".repeat(HEAD_BYTES_MAX + 1);
+        let request = format!(
+            "POST /any HTTP/1.1\r\ncontent-length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        for (right, is_read) in [(Right::Own, true), (Right::Manage, false)] {
+            let (mut client, server) = UnixStream::pair().expect("sockets");
+            let caller = Caller {
+                process: ClientProcess::ROOT,
+                right,
+            };
+            let routes = daemon.admin.routes.clone();
+            tokio::spawn(serve(server, std::future::pending(), routes, Some(caller)));
+            client.write_all(request.as_bytes()).await.expect("sent");
+            let mut status = [0; 12];
+            client.read_exact(&mut status).await.expect("an answer");
+            assert_eq!(
+                &status,
+                if is_read {
+                    b"HTTP/1.1 404"
+                } else {
+                    b"HTTP/1.1 400"
+                }
+            );
+        }
+    }
+
+    #[tokio::test]
     async fn silent_connections_keep_no_other_waiting() {
         let daemon = Daemon::new("silent", 1);
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
