@@ -4,12 +4,11 @@
 //! The first line of each says what holds and why; then come the source and the switches that break
 //! it ([`crate::mutant`]). "Amir" is Amir, Moser, Melliar-Smith, Agarwal and Ciarfella 1995,
 //! "Moser" is Moser, Amir, Melliar-Smith and Agarwal 1994, and a "deviation" is a row of
-//! `docs/internals/deviations.md`. The table in section 9 of `docs/internals/protocol.md` adds the
-//! property or test that fails when a rule is broken; `tests/sim/scenarios/meta/rule_book.rs`
-//! compares the two.
+//! `docs/internals/deviations.md`. The table in `tests/sim/scenarios/meta/rule_book.md` adds the
+//! property or test that fails when a rule is broken; `rule_book.rs` beside it compares the two.
 //!
-//! A step that is always taken needs no function. Its switch stands beside it, and that section
-//! lists it, too.
+//! A step that is always taken needs no function. Its switch stands beside it, and that page lists
+//! it, too.
 
 use crate::{
     identity::{Member, NodeId},

@@ -1,5 +1,4 @@
-//! Compares the rules of the ring and their switches with the tables in section 9 of
-//! `docs/internals/protocol.md`.
+//! Compares the rules of the ring and their switches with the tables in `rule_book.md`.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -21,7 +20,7 @@ fn each_rule_names_its_switches_and_has_a_row_in_the_protocols_table() {
     };
     let (source, document) = (
         read("protocol/src/ring/rules.rs"),
-        read("docs/internals/protocol.md"),
+        read("tests/sim/scenarios/meta/rule_book.md"),
     );
     let rules = rules(&source);
     let steps = rows(&document, "| file | what holds |");
@@ -45,8 +44,7 @@ fn each_rule_names_its_switches_and_has_a_row_in_the_protocols_table() {
         );
         let start = format!("| `{}` |", rule.name);
         let row = document.lines().find(|line| line.starts_with(&start));
-        let row = row
-            .unwrap_or_else(|| panic!("docs/internals/protocol.md has no row for {}", rule.name));
+        let row = row.unwrap_or_else(|| panic!("rule_book.md has no row for {}", rule.name));
         for switch in &rule.switches {
             assert!(
                 row.contains(&format!("`{switch}`")),

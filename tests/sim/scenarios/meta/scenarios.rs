@@ -1,5 +1,5 @@
-//! Checks the tables of scenarios and attacks in `docs/internals/testing.md`: each test that they
-//! name must exist.
+//! Checks the table of scenarios in `scenarios.md`, and that of attacks in
+//! `docs/internals/testing.md`: each test that they name must exist.
 
 use std::{
     fs,
@@ -14,7 +14,7 @@ struct Row<'a> {
 
 #[test]
 fn every_scenario_has_a_row_and_every_named_test_exists() {
-    let (top, document) = document();
+    let (top, document) = document("tests/sim/scenarios/meta/scenarios.md");
     let rows: Vec<Row<'_>> = document.lines().filter_map(row).collect();
     assert!(
         rows.is_sorted_by_key(|row| row.number),
@@ -50,7 +50,7 @@ fn every_scenario_has_a_row_and_every_named_test_exists() {
 
 #[test]
 fn every_attack_has_a_test_that_exists() {
-    let (top, document) = document();
+    let (top, document) = document("docs/internals/testing.md");
     let section = document
         .split("\n## ")
         .find(|section| section.starts_with("Attacks\n"));
@@ -79,7 +79,7 @@ fn every_attack_has_a_test_that_exists() {
 
 #[test]
 fn every_row_of_the_threat_model_is_attacked() {
-    let (top, document) = document();
+    let (top, document) = document("docs/internals/testing.md");
     let policy = fs::read_to_string(top.join("SECURITY.md")).expect("the policy is there");
     let attackers: Vec<&str> = policy
         .lines()
@@ -102,7 +102,7 @@ fn every_file_of_scenarios_is_compiled() {
             let path = entry.expect("the directory is readable").path();
             if path.is_dir() {
                 check(&path, &path.with_extension("rs"));
-            } else if path != parent {
+            } else if path != parent && path.extension().is_some_and(|end| end == "rs") {
                 let name = path
                     .file_stem()
                     .expect("a file has a name")
@@ -119,12 +119,12 @@ fn every_file_of_scenarios_is_compiled() {
     check(&directory, &directory.join("main.rs"));
 }
 
-/// The top of the workspace, and the document.
-fn document() -> (PathBuf, String) {
+/// The top of the workspace, and the document at this path in it.
+fn document(path: &str) -> (PathBuf, String) {
     let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     (
         top.clone(),
-        fs::read_to_string(top.join("docs/internals/testing.md")).expect("the tables are there"),
+        fs::read_to_string(top.join(path)).expect("the tables are there"),
     )
 }
 
