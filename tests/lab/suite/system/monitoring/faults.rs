@@ -1,6 +1,6 @@
 //! Faults that an administrator meets, one after the other in a running cluster. After each, a new
 //! incident in `corosyncctl history` names the cause and the node, and a metric has moved.
-//! docs/internals/testing.md lists all such faults; those that need no kernel are played elsewhere.
+//! Faults that need no kernel are played elsewhere.
 
 use std::{
     fs,
