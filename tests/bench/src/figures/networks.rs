@@ -37,21 +37,21 @@ pub(super) fn matrix(matrix: &Matrix) -> Section {
             .into(),
         format: time,
     };
-    let mut summary = Vec::new();
-    for (size, rates) in [throughput.pairs[0], throughput.pairs[SIZES.len() - 1]] {
-        summary.push([
+    // The README shows the smallest messages, and the network between near data centres.
+    let (size, rates) = throughput.pairs[0];
+    let (rtt, times) = latency.pairs[1];
+    let summary = vec![
+        [
             format!("Throughput, {size} messages, one sender"),
             rate(rates[0]),
             rate(rates[1]),
-        ]);
-    }
-    for &(rtt, times) in &latency.pairs {
-        summary.push([
+        ],
+        [
             format!("Latency from node to node, round trip {rtt}"),
             time(times[0]),
             time(times[1]),
-        ]);
-    }
+        ],
+    ];
     let targets: String = targets(&rows)
         .iter()
         .map(|target| format!("{target}\n"))
@@ -73,7 +73,6 @@ pub(super) fn matrix(matrix: &Matrix) -> Section {
         markdown,
         rows: summary,
         charts,
-        ..Section::default()
     }
 }
 

@@ -92,7 +92,7 @@ pub(super) fn membership(trials: usize) -> Section {
     );
     tuned.spec.token_ms = Some(our_token);
     let contenders = [fast, compatible, theirs, tuned];
-    let (mut section, medians) = compare(&contenders, |contender, outage| {
+    let (table, [killed, dead]) = compare(&contenders, |contender, outage| {
         let prepare = || {
             let cluster = contender.start();
             let clients = cluster.clients(&ClientOptions::default());
@@ -132,13 +132,35 @@ pub(super) fn membership(trials: usize) -> Section {
         "The default timeouts differ: `token` {our_token} ms and `consensus` {our_consensus} ms in a `corosync.toml`,\n\
          {their_token} ms and {their_consensus} ms in a `corosync.conf`."
     );
-    section.markdown += &format!("\n{defaults}\n");
-    section.note = format!(
-        "{defaults} With the timeouts of `corosync.toml`, corosync had the new membership\n\
-         {} after `kill -9` and {} after a dead machine.\n",
-        medians[0][3], medians[1][3],
-    );
-    section
+    // Each row of the README compares two contenders that have the same timeouts.
+    let row = |after: &str, ours: &str, theirs: &str| {
+        [
+            format!("New membership after {after}"),
+            ours.to_owned(),
+            theirs.to_owned(),
+        ]
+    };
+    Section {
+        markdown: format!("{table}\n{defaults}\n"),
+        rows: vec![
+            row(
+                "`kill -9`, the same `corosync.conf`",
+                &killed[1],
+                &killed[2],
+            ),
+            row(
+                "a dead machine, the same `corosync.conf`",
+                &dead[1],
+                &dead[2],
+            ),
+            row(
+                "a dead machine, the timeouts of `corosync.toml`",
+                &dead[0],
+                &dead[3],
+            ),
+        ],
+        ..Section::default()
+    }
 }
 
 /// This daemon and corosync with a `corosync.conf` that has no timeouts.
@@ -149,20 +171,15 @@ fn with_the_same_file() -> [Contender; 2] {
     ]
 }
 
-/// Measures each outage with each contender. The README gets the first three: this daemon with fast
-/// failure detection, and those of [`with_the_same_file`]. Also returns the medians, by outage and
-/// contender.
+/// Measures each outage with each contender. Returns the table of all results, and the medians by
+/// outage and contender.
 fn compare(
     contenders: &[Contender],
     measure: impl Fn(&Contender, Outage) -> Vec<Duration>,
-) -> (Section, [Vec<String>; 2]) {
-    let markdown =
+) -> (String, [Vec<String>; 2]) {
+    let mut table =
         "| after | daemon | trials | median | min | max |\n|---|---|---:|---:|---:|---:|\n"
             .to_owned();
-    let mut section = Section {
-        markdown,
-        ..Section::default()
-    };
     let medians = OUTAGES.map(|(outage, label)| {
         let mut medians = Vec::new();
         for contender in contenders {
@@ -175,23 +192,12 @@ fn compare(
                 ..
             } = Summary::new(&measure(contender, outage));
             let [median, min, max] = [median_ms, min_ms, max_ms].map(|ms| time(ms * 1e3));
-            section.markdown +=
-                &format!("| {label} | {name} | {count} | {median} | {min} | {max} |\n");
+            table += &format!("| {label} | {name} | {count} | {median} | {min} | {max} |\n");
             medians.push(median);
-        }
-        for (ours, settings) in medians
-            .iter()
-            .zip(["fast failure detection", "the same `corosync.conf`"])
-        {
-            section.rows.push([
-                format!("New membership after {label}, {settings}"),
-                ours.clone(),
-                medians[2].clone(),
-            ]);
         }
         medians
     });
-    (section, medians)
+    (table, medians)
 }
 
 /// Runs the trials in batches. The clusters of a batch are prepared together. Then their trials

@@ -15,8 +15,6 @@ pub(super) struct Section {
     pub(super) markdown: String,
     /// Rows of the README's table: what was measured, this daemon, corosync.
     pub(super) rows: Vec<[String; 3]>,
-    /// What a reader of these rows must know.
-    pub(super) note: String,
     /// File names and SVG texts.
     pub(super) charts: Vec<(String, String)>,
 }
@@ -73,7 +71,6 @@ impl Pages {
 /// The README's table.
 fn comparison(provenance: &str, sections: &Sections) -> String {
     let mut table = "| | this daemon | corosync |\n|---|---:|---:|\n".to_owned();
-    let mut notes = format!("{provenance}\n");
     for (heading, section) in sections {
         let Some(section) = section else {
             table += &format!("| {heading} | not measured | not measured |\n");
@@ -85,9 +82,8 @@ fn comparison(provenance: &str, sections: &Sections) -> String {
                 .iter()
                 .map(|row| format!("| {} |\n", row.join(" | "))),
         );
-        notes += &section.note;
     }
-    format!("{table}\n{notes}")
+    format!("{table}\n{provenance}\n")
 }
 
 fn results(provenance: &str, sections: &Sections) -> String {
@@ -142,6 +138,14 @@ mod tests {
             results("Here.", &sections),
             "Here.\n\n### Latency\n\nNot measured.\n\n### Resources\n\nA table.\n"
         );
+    }
+
+    #[test]
+    fn the_readme_has_one_table_of_at_most_six_rows() {
+        let page = fs::read_to_string(Path::new(ROOT).join(README.0)).expect("read the README");
+        let lines = page.lines().filter(|line| line.starts_with('|')).count();
+        // The head of a table has two lines.
+        assert!(lines <= 2 + 6, "the tables have {lines} lines");
     }
 
     #[test]
