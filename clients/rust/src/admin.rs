@@ -75,7 +75,8 @@ const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 impl Client {
     /// A client of the daemon with this [instance](crate::instance) name, which waits for it for
-    /// `timeout`, but at least a second.
+    /// `timeout`, but at least a second. A query of all members may take 15 s longer, and a command
+    /// 120 s. This does not connect.
     pub fn new(instance: Option<&str>, timeout: Duration) -> Self {
         Self {
             socket: socket_name(crate::instance(instance).as_deref()),
@@ -92,8 +93,9 @@ impl Client {
     }
 
     /// The states of all members, each with a test of its disk and a check of its files. With
-    /// `since_ms`, their events are the history from that Unix time on. A silent member delays the
-    /// answer by two seconds.
+    /// `since_ms`, their events are the history from that Unix time in milliseconds on. A silent
+    /// member delays the answer by two seconds for each 16 members, and is then
+    /// [missing](Members::missing).
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -111,8 +113,9 @@ impl Client {
         self.query(&format!("/v1/history?since_ms={since_ms}"))
     }
 
-    /// The value that this node uses for a configuration key such as `totem.token`, also if it is a
-    /// default.
+    /// The value of a key such as `totem.token` in this node's configuration, or else the default in
+    /// effect. `None`: it has neither. A configured value is not always the one in effect: it may
+    /// wait for a restart, and the token timeout grows with the cluster.
     ///
     /// # Errors
     /// See [`ClientError`].

@@ -34,7 +34,8 @@ calls! {
         _ => None,
     });
 
-    /// The addresses of a node, one for each link. 0 means the local node.
+    /// The addresses of a node, one for each link that has the IP version of the first. 0 means
+    /// the local node.
     ///
     /// # Errors
     /// [`CsError::NotExist`]: the local configuration does not contain this node.
@@ -56,7 +57,8 @@ calls! {
         _ => None,
     });
 
-    /// Kills the daemon of a node. `reason` is written to its log, at most 255 bytes.
+    /// Kills the daemon of a node. `reason` is written to its log, cut to 255 bytes. Success means
+    /// that the command is sent; the daemon exits when the ring delivers it.
     ///
     /// # Errors
     /// [`CsError::NotExist`]: the node is not a member of the cluster now.
@@ -68,8 +70,9 @@ calls! {
     /// Asks the local daemon to leave the cluster and exit. Waits for the decision.
     ///
     /// # Errors
-    /// [`CsError::Busy`]: a client objected or did not reply within five seconds; pacemaker objects while it runs.
-    /// [`CsError::Exist`]: another shutdown request is pending.
+    /// The daemon keeps running. [`CsError::Busy`], only with [`Shutdown::Request`]: `dlm_controld`
+    /// runs on this node, or a client objected or did not reply in time; pacemaker objects while it
+    /// runs. [`CsError::Exist`]: another shutdown request is pending.
     fn shutdown(how: Shutdown) -> ()
         = Ask::new(Request::TryShutdown { flags: how as u32 }, |reply| {
             command(reply, Command::TryShutdown)
@@ -80,23 +83,25 @@ calls! {
     ///
     /// # Errors
     /// [`CsError::Interrupt`]: the outcome is unknown. With the other codes, the configuration is unchanged on all nodes.
-    /// [`CsError::InvalidParam`]: the file of a node is not valid; the logs contain the node and the line.
+    /// [`CsError::InvalidParam`]: the file of a node is not valid, or the files differ; the logs and
+    /// the cmap key `config.reload_error_message` have the reasons.
     /// [`CsError::Busy`]: this connection already waits for a reload. [`CsError::Timeout`]: the ring did not deliver the request.
     fn reload() -> ()
         = Ask::new(Request::ReloadConfig, |reply| command(reply, Command::ReloadConfig));
 
-
-    /// Reopens the log files of the local daemon, after they were rotated.
+    /// Reopens the log files of the local daemon, after they were rotated. This project's daemon
+    /// reports success even if a file cannot be opened; `corosyncctl doctor` shows that.
     ///
     /// # Errors
-    /// The code of the failure. The daemon continues to write to the old files.
+    /// corosync's own daemon returns the code of the failure.
     fn reopen_log_files() -> ()
         = Ask::new(Request::ReopenLogFiles, |reply| command(reply, Command::ReopenLogFiles));
 
     /// Registers this client to be consulted before the local daemon shuts down. The client then
     /// receives [`Event::ShutdownTest`] and must call
-    /// [`reply_to_shutdown`](Self::reply_to_shutdown) within five seconds. A missing answer counts
-    /// as an objection.
+    /// [`reply_to_shutdown`](Self::reply_to_shutdown) within five seconds, or the milliseconds in
+    /// the cmap key `cfg.shutdown_timeout`. A missing answer counts as an objection, so this call
+    /// needs the right `manage`.
     fn track_start() -> ()
         = Ask::new(Request::TrackStart { flags: 0 }, |reply| command(reply, Command::TrackStart));
 

@@ -1,4 +1,5 @@
 //! cmap: configuration, state of the daemon, and statistics, as typed values with dotted keys.
+//! The map is local: other nodes do not see what a client writes, and it ends with the daemon.
 //!
 //! # Example
 //!
@@ -28,8 +29,8 @@ clients! {
     Cmap, "cmap", Event,
     /// A connection to the cmap service. It uses one map at a time, at first [`MapId::Icmap`].
     ///
-    /// Names are keys or prefixes of keys. A name that cannot be a key, for example because of its
-    /// characters, results in [`CsError::NameTooLong`].
+    /// Names are keys or prefixes of keys. A key has 3 to 255 characters of `a-z A-Z 0-9 . _ - / :`,
+    /// and a value at most 16,384 bytes.
 }
 
 /// Identifies a key watch of this client.
@@ -57,8 +58,11 @@ calls! {
     /// change.
     ///
     /// # Errors
-    /// [`CsError::Access`]: only the daemon may set this key. [`CsError::InvalidParam`]: the value is not valid for
-    /// this key.
+    /// The key is unchanged. [`CsError::NameTooLong`]: the name cannot be a key, also because of its
+    /// characters. [`CsError::Access`]: only the daemon or root may set this key.
+    /// [`CsError::NotSupported`]: it belongs to a part of corosync that this daemon lacks.
+    /// [`CsError::InvalidParam`]: the value is not valid for this key. [`CsError::NoSpace`]: all
+    /// clients together would have more than 16,384 keys or 16 MiB.
     fn set(key: &str, value: Value) -> ()
         = Ask::new(Request::Set { key: key.into(), value: Ok(value) }, |reply| match reply {
             Reply::Set(code) => done(code),
@@ -100,6 +104,8 @@ calls! {
     /// # Errors
     /// [`CsError::InvalidParam`]: `kinds` contains unknown bits. [`CsError::NotSupported`]: for a prefix in
     /// [`MapId::Stats`], `kinds` must contain both [`track::ADD`] and [`track::DELETE`].
+    /// [`CsError::NoResources`]: the connection has 128 trackers, or 8 that match one key. A user
+    /// without the right `manage` has 128 on all connections together, and 8 for the statistics.
     fn track(name: &str, kinds: i32, instance: u64) -> Tracker
         = Ask::new(
             Request::TrackAdd { name: name.into(), track_type: kinds, instance },

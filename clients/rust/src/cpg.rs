@@ -57,7 +57,8 @@ pub enum Event {
         /// Processes that have left, with the reason.
         left: Vec<Address>,
     },
-    /// Nodes have joined or left the ring. The resulting changes of groups follow.
+    /// Nodes have joined or left the ring. The resulting changes of the group come before it.
+    /// Clients in no group receive it, too.
     TotemConfigurationChange {
         /// Id of the ring.
         ring: RingId,
@@ -77,7 +78,8 @@ calls! {
     ///
     /// # Errors
     /// [`CsError::Exist`]: this process is already in the group, or this client is in a group. To join several groups,
-    /// use several clients.
+    /// use several clients. [`CsError::NoResources`]: this node's processes have 16,384 memberships,
+    /// or the group has 64 members and the user has neither the right `manage` nor pacemaker's group.
     fn join(group: GroupName) -> () = join(group, 0);
 
     /// As [`Self::join`], with flags. [`JOIN_INITIAL_TOTEM_CONF`] requests an event with the
@@ -94,8 +96,8 @@ calls! {
     /// [`CsError::NotExist`]: this client is in no group.
     fn leave(group: GroupName) -> () = leave(group);
 
-    /// The members of any group; empty if the group does not exist. This snapshot is not ordered
-    /// relative to messages, so members should use the events instead.
+    /// The members of any group, at most 384; empty if the group does not exist. This snapshot is
+    /// not ordered relative to messages, so members should use the events instead.
     fn membership_get(group: GroupName) -> Vec<Address> = membership_get(group);
 
     /// The id of the local node.
@@ -112,17 +114,21 @@ calls! {
 }
 
 impl Client {
-    /// Sends a message to the group, and waits while flow control blocks it. The size is limited to
-    /// 4 GiB. Messages above [`ATOMIC_MESSAGE_BYTES_MAX`] are sent in fragments, which the
-    /// receivers reassemble.
+    /// Sends a message to the group, and waits while flow control blocks it. It must be smaller than
+    /// 4 GiB. A user with neither the right `manage` nor pacemaker's group may send 64 MiB.
     ///
-    /// Success means that the daemon has accepted the message. It has been sequenced once it comes
-    /// back as an event. If the daemon exits before that, the result is unknown. A client without a
-    /// group gets an error only if the message is sent in fragments.
+    /// Success means that the message is queued for the daemon. It has been sequenced once it comes
+    /// back as an event. If the connection ends before that, the result is unknown. Without a group,
+    /// the message is dropped silently.
+    ///
+    /// A message above [`ATOMIC_MESSAGE_BYTES_MAX`] is sent in fragments, which the receivers
+    /// reassemble. The call then waits until the ring has delivered it, and starts again if a process
+    /// joins the group meanwhile.
     ///
     /// # Errors
-    /// [`Error::Unread`]. [`Error::Disconnected`]. [`Error::TooBig`]: more than 4 GiB.
-    /// [`CsError::NotExist`]: a fragmented message of a client without a group.
+    /// [`Error::Disconnected`]. With the other errors, no member receives the message:
+    /// [`Error::Unread`]; [`Error::TooBig`] from 4 GiB on; [`CsError::TooBig`] above the user's limit;
+    /// [`CsError::NotExist`] or [`CsError::Access`] for fragments without a group or the right.
     pub fn multicast(&self, guarantee: Guarantee, message: &[u8]) -> Result<(), Error> {
         if message.len() > ATOMIC_MESSAGE_BYTES_MAX {
             let fragments = Fragments::new(guarantee, Bytes::copy_from_slice(message))?;
@@ -164,18 +170,19 @@ impl Client {
 
 #[cfg(feature = "async")]
 impl AsyncClient {
-    /// Sends a message to the group, and waits while flow control blocks it. The size is limited to
-    /// 4 GiB. Messages above [`ATOMIC_MESSAGE_BYTES_MAX`] are sent in fragments, which the
-    /// receivers reassemble.
+    /// Sends a message to the group, and waits while flow control blocks it. It must be smaller than
+    /// 4 GiB. A user with neither the right `manage` nor pacemaker's group may send 64 MiB.
     ///
-    /// Success means that the daemon has accepted the message. It has been sequenced once it comes
-    /// back as an event. If the daemon exits before that, the result is unknown. A client without a
-    /// group gets an error only if the message is sent in fragments. If the future is dropped, a
-    /// message without fragments was not sent.
+    /// Success means that the message is queued for the daemon. It has been sequenced once it comes
+    /// back as an event. If the connection ends before that, the result is unknown. Without a group,
+    /// the message is dropped silently.
+    ///
+    /// A message above [`ATOMIC_MESSAGE_BYTES_MAX`] is sent in fragments, which the receivers
+    /// reassemble. The call then waits until the ring has delivered it, and starts again if a process
+    /// joins the group meanwhile. If the future is dropped, the message may still be sent.
     ///
     /// # Errors
-    /// [`Error::Disconnected`]. [`Error::TooBig`]: more than 4 GiB. [`CsError::NotExist`]: a
-    /// fragmented message of a client without a group.
+    /// As [`Client::multicast`].
     pub async fn multicast(
         &self,
         guarantee: Guarantee,
@@ -194,7 +201,7 @@ impl AsyncClient {
     }
 
     /// Closes the connection for all clones of this client. The other members see that this process
-    /// has left, as they do if all clones are dropped.
+    /// has left, as they do if all clones and their [`Events`] are dropped.
     ///
     /// # Errors
     /// The connection had already ended.

@@ -29,10 +29,10 @@ pub enum Error {
     /// the daemon.
     #[error(transparent)]
     Impostor(Impostor),
-    /// The daemon runs, but its node has not joined a ring yet.
+    /// The daemon runs, but accepts no connection at present, usually because it is starting or
+    /// stopping. (This project's daemon accepts clients before its node has joined a ring.)
     ///
-    /// Wait with [`reconnect`](crate::reconnect). This takes a few hundred milliseconds after a
-    /// start.
+    /// Wait with [`reconnect`](crate::reconnect).
     #[error("the daemon is not ready yet")]
     NotReady,
     /// The daemon refused the connection.
@@ -42,7 +42,8 @@ pub enum Error {
     /// daemon lacks file descriptors or memory; see its log.
     #[error("the daemon refused the connection: {0}")]
     Refused(io::Error),
-    /// The daemon has exited, or has disconnected this client because it did not read its events.
+    /// The daemon has exited, or has disconnected this client because it did not read its events
+    /// or its user has lost a right.
     ///
     /// Everything that belongs to this connection has ended: group memberships, trackers,
     /// iterations. Connect again, and treat earlier data as outdated:
@@ -60,10 +61,10 @@ pub enum Error {
     /// Nothing was sent. Try again later.
     #[error("the call would block")]
     WouldBlock,
-    /// This client sends messages but does not read its events: 64 MiB of them are stored. Only
-    /// blocking clients return this error, because no other task reads events while they wait.
+    /// This client sends messages but does not read its events: 64 MiB of them are stored, and
+    /// the call would have to wait for the daemon.
     ///
-    /// Nothing was sent. Read events, then send again.
+    /// The call has had no effect. Read events, then repeat it.
     #[error("64 MiB of events are unread: read events before sending")]
     Unread,
     /// The service returned an error code. The documentation of each call explains its codes.

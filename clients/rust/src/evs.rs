@@ -51,11 +51,11 @@ pub struct Membership {
 
 calls! {
     /// Joins groups: messages to them are then delivered as events. A message comes once, even if
-    /// it names several joined groups.
+    /// it names several joined groups. A group that is joined twice must be left twice.
     ///
     /// # Errors
-    /// [`CsError::TooManyGroups`]: more than [`CALL_GROUPS_MAX`] in one call, or more than the daemon allows for a
-    /// client.
+    /// [`CsError::TooManyGroups`]: more than [`CALL_GROUPS_MAX`] in one call, or more than 1,024
+    /// joins of this client. None of the groups was joined.
     fn join(groups: &[Group]) -> ()
         = Ask::new(Request::Join { groups: groups.to_vec() }, |reply| match reply {
             Reply::Join(code) => done(code),
@@ -77,7 +77,7 @@ calls! {
     /// and the message is dropped.
     ///
     /// # Errors
-    /// [`Error::TooBig`].
+    /// [`Error::TooBig`]: nothing was sent. [`Error::Disconnected`]: the result is unknown.
     fn multicast(guarantee: Guarantee, message: impl Into<Bytes> + Send) -> ()
         = Multicast::new(Request::MulticastJoined {
             guarantee: guarantee as u32,
@@ -89,7 +89,8 @@ calls! {
     /// dropped.
     ///
     /// # Errors
-    /// [`Error::TooBig`]. [`CsError::TooManyGroups`]: more than [`CALL_GROUPS_MAX`].
+    /// As [`Self::multicast`]. [`CsError::TooManyGroups`]: more than [`CALL_GROUPS_MAX`]; nothing
+    /// was sent.
     fn multicast_to(groups: &[Group], guarantee: Guarantee, message: impl Into<Bytes> + Send) -> ()
         = Multicast::new(Request::MulticastGroups {
             guarantee: guarantee as u32,
@@ -97,8 +98,9 @@ calls! {
             message: message.into(),
         })?;
 
-    /// The nodes of the latest configuration, transitional or regular. This snapshot is not ordered
-    /// relative to messages; use the events if the order matters.
+    /// The nodes of the latest configuration, transitional or regular. There are none before the
+    /// first ring. This snapshot is not ordered relative to messages; use the events if the order
+    /// matters.
     fn membership() -> Membership = Ask::new(Request::MembershipGet, |reply| match reply {
         Reply::MembershipGet { local, members } => Some(Ok(Membership { local, members })),
         _ => None,

@@ -17,7 +17,7 @@
 //!
 //! Each module has a `Client` for threads. With the feature `async` it also has an `AsyncClient`
 //! for tasks of a tokio runtime, whose events are a [`Stream`](futures_core::Stream). Both offer
-//! the same calls.
+//! the same requests.
 //!
 //! With the feature `session`, the module `session` has locks, leader elections and a service
 //! registry. Start there unless you need your own protocol.
@@ -33,6 +33,9 @@
 //!   clients.
 //! - **An error is final** for its call. [`Error`] describes how to handle each kind; each call
 //!   lists its codes.
+//! - **Calls need a right** of the program's user (`uidgid` in the configuration): `read` to ask
+//!   and to track, `use` to join and to send, and `manage` to control the daemon, to change votes
+//!   and to write to cmap. Without it, a call fails with [`CsError::Access`] and has no effect.
 //! - **Events must be read** with [`dispatch`](cpg::Client::dispatch) or from the stream. If a
 //!   client does not read its events, the daemon first delays its messages and finally disconnects
 //!   it.
@@ -49,8 +52,10 @@
 //! that held the message.
 //!
 //! A [`Safe`](Guarantee::Safe) message is delivered when every node of the ring holds it, about one
-//! token rotation later. A program that receives it knows that all surviving nodes will deliver it
-//! too. (corosync's own daemon delivers Safe messages as Agreed.)
+//! token rotation later. A program that receives it knows that the other nodes will deliver it too,
+//! unless they fail. For the last messages before a membership change, that holds only for the nodes
+//! that stay together. Neither guarantee stores a message on a disk. (corosync's own daemon delivers
+//! Safe messages as Agreed.)
 //!
 //! ```no_run
 //! # fn main() -> Result<(), corosync_client::Error> {

@@ -38,7 +38,9 @@ pub enum Event {
         /// Nodes of the ring, ascending.
         members: Arc<[u32]>,
     },
-    /// The members have changed. [`Event::Quorum`] follows with the result for quorum.
+    /// The members have changed. [`Event::Quorum`] follows with the result for quorum. A node that
+    /// has restarted, or was in another ring meanwhile, is in both `joined` and `left`. In the
+    /// current state at the start, both are empty.
     NodeList {
         /// Id of the ring.
         ring: RingId,
@@ -64,7 +66,8 @@ calls! {
         _ => None,
     });
 
-    /// The type of the quorum provider. Without a provider, every node is always quorate.
+    /// The type of the quorum provider. Without a provider, every node is quorate from its first
+    /// ring on.
     fn provider() -> QuorumType = Ask::new(Request::GetType, |reply| match reply {
         Reply::GetType(kind) => Some(Ok(kind)),
         _ => None,

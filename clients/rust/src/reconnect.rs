@@ -59,7 +59,8 @@ impl Default for Backoff {
 }
 
 impl Backoff {
-    /// Tries for at most `time`, then returns the error of the last attempt.
+    /// Tries for at most `time`, then returns the error of the last attempt. Its delays grow only
+    /// up to 100 ms.
     pub fn within(time: Duration) -> Self {
         Self {
             limit: Some(time),

@@ -22,8 +22,8 @@ macro_rules! clients {
             ///
             /// # Errors
             /// [`Error::NotRunning`](crate::Error::NotRunning),
-            /// [`NotReady`](crate::Error::NotReady) or [`Refused`](crate::Error::Refused), without
-            /// waiting.
+            /// [`Impostor`](crate::Error::Impostor), [`NotReady`](crate::Error::NotReady) or
+            /// [`Refused`](crate::Error::Refused). It does not retry.
             pub fn connect(instance: Option<&str>) -> Result<Self, crate::Error> {
                 Ok(Self { core: crate::core::Core::connect(instance)? })
             }
@@ -31,8 +31,8 @@ macro_rules! clients {
             /// As [`Self::connect`], but waits at most `time` for a daemon that is starting.
             ///
             /// # Errors
-            /// As [`Self::connect`]. [`NotRunning`](crate::Error::NotRunning) and
-            /// [`NotReady`](crate::Error::NotReady) are returned only after the timeout.
+            /// As [`Self::connect`]. A [transient](crate::Error::is_transient) error is returned
+            /// only after the timeout.
             pub fn connect_within(
                 instance: Option<&str>,
                 time: std::time::Duration,
@@ -79,7 +79,8 @@ macro_rules! clients {
 
         $(#[$doc])*
         ///
-        /// For tasks of a tokio runtime with I/O and time enabled. A clone shares the connection.
+        /// For tasks of a tokio runtime with I/O and time enabled. A clone shares the connection,
+        /// which ends when all clones and their [`Events`] are dropped.
         /// Calls wait while the membership changes and while queues are full, without blocking the
         /// thread. If the future of a call is dropped, the call may still be carried out.
         #[cfg(feature = "async")]
@@ -95,7 +96,8 @@ macro_rules! clients {
             ///
             /// # Errors
             /// [`Error::NotRunning`](crate::Error::NotRunning),
-            /// [`NotReady`](crate::Error::NotReady) or [`Refused`](crate::Error::Refused).
+            /// [`Impostor`](crate::Error::Impostor), [`NotReady`](crate::Error::NotReady) or
+            /// [`Refused`](crate::Error::Refused). It does not retry.
             pub async fn connect(
                 instance: Option<&str>,
             ) -> Result<(Self, Events), crate::Error> {

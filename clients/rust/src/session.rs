@@ -62,8 +62,8 @@ pub struct SessionOptions {
     /// How long this process delays others if it is frozen, or if its node is lost: 1 to 60 s, by
     /// default 10 s. Guards survive a pause of two thirds of that.
     pub timeout: Duration,
-    /// The user whose names are meant; by default, that of this process. Any user may list and
-    /// watch the names of another one, but only root may claim them.
+    /// The user whose names are meant; by default, that of this process. Any user with the right
+    /// `read` may list and watch the names of another one, but only root may claim them.
     pub owner: Option<String>,
     /// The daemon: see [`instance`](crate::instance).
     pub instance: Option<String>,
@@ -111,7 +111,8 @@ impl Session {
         })
     }
 
-    /// Waits for a lock, also while there is no quorum. It is not reentrant.
+    /// Waits for a lock, also while there is no quorum. It is not reentrant. [`Self::claim`] has
+    /// the limits and the errors.
     pub fn lock(&self, name: &str) -> Call<Guard> {
         self.claim(ClaimKind::Lock, name, "", None)
     }
@@ -137,8 +138,18 @@ impl Session {
         self.claim(ClaimKind::Entry, name, value, None)
     }
 
-    /// The general form of the calls above. A name has 1 to 255 bytes, and a value up to 1,024.
-    /// Without `wait`, there is no time limit. With zero, the call waits only for the ring.
+    /// The general form of the calls above. A name has 1 to 255 bytes without control characters,
+    /// and a value up to 1,024. Without `wait`, there is no time limit. With zero, the call waits
+    /// only for the ring, at most for the session's timeout.
+    ///
+    /// # Errors
+    /// [`SessionError::Locked`]: another client has it when the time is over.
+    /// [`SessionError::Refused`]: the name, the value or an option is not valid
+    /// ([`ErrorKind::BadRequest`]); the user lacks the right `use` ([`ErrorKind::Forbidden`]) or has
+    /// too many claims ([`ErrorKind::LimitExceeded`]); there is no quorum provider, or its lease is
+    /// off ([`ErrorKind::Refused`]); or this node still grants nothing when the time is over
+    /// ([`ErrorKind::NoQuorum`], [`ErrorKind::Busy`]). [`SessionError::Disconnected`] or
+    /// [`SessionError::NoAnswer`]: the daemon has never answered this session, or is not back in time.
     pub fn claim(
         &self,
         kind: ClaimKind,

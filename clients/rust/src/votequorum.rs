@@ -29,37 +29,41 @@ clients! {
 }
 
 calls! {
-    /// The votes and state of a node, and the cluster's votes as that node counts them. 0 means the
-    /// local node.
+    /// The votes and state of a node, and the cluster's votes as the local node counts them. 0 means
+    /// the local node.
     ///
     /// # Errors
-    /// [`CsError::NotExist`]: the node has never been a member.
+    /// [`CsError::NotExist`]: the node has not been a member since the local daemon started.
     fn info(nodeid: u32) -> Info = Ask::new(Request::GetInfo { nodeid }, |reply| match reply {
         Reply::GetInfo(info) => Some(info),
         _ => None,
     });
 
     /// Sets the expected votes of the cluster. The change lasts until a reload, or until all
-    /// members have restarted.
+    /// members have restarted. Success means that it is sent: the members check it again when the
+    /// ring delivers it. Without quorum, a value that is not below the file's and gives no quorum is
+    /// accepted without effect.
     ///
     /// **Fewer votes than the file lists force quorum**, like `corosyncctl quorum force`.
     /// Make sure that the absent nodes are off, and stay off until they can
     /// reach this partition. Otherwise both sides can have quorum (split brain).
     ///
     /// # Errors
-    /// [`CsError::InvalidParam`]: the quorum would exceed the present votes, or would not be more than half of the
-    /// expected votes.
+    /// [`CsError::InvalidParam`]: the value is below the votes that are present, this partition would
+    /// have no quorum with it, or the arbiters vote for another one. Nothing has changed, and the
+    /// cmap key `runtime.quorum.refusal` has the reason.
     fn set_expected(expected_votes: u32) -> ()
         = Ask::new(Request::SetExpected { expected_votes }, status);
 
     /// Sets the votes of a node. 0 means the local node. The change lasts until a reload, or
     /// until that node restarts.
     ///
-    /// **Without quorum, this call forces it**: see [`set_expected`](Self::set_expected).
+    /// **Without quorum, or if the absent nodes would have to agree, this call forces quorum**:
+    /// see [`set_expected`](Self::set_expected).
     ///
     /// # Errors
-    /// [`CsError::NotExist`] or [`CsError::NameNotFound`]: the node has never been a member.
-    /// [`CsError::InvalidParam`]: the quorum would exceed the present votes.
+    /// [`CsError::NameNotFound`]: the node is neither a member nor a voter.
+    /// [`CsError::InvalidParam`]: as for [`set_expected`](Self::set_expected).
     fn set_votes(nodeid: u32, votes: u32) -> ()
         = Ask::new(Request::SetVotes { nodeid, votes }, status);
 
@@ -78,11 +82,13 @@ calls! {
     /// [`CsError::NotExist`]: this client is not tracking.
     fn track_stop() -> () = Ask::new(Request::TrackStop, status);
 
-    /// Registers a quorum device on this node. Waits until all nodes have recorded it.
+    /// Registers a quorum device on this node. Waits until the ring has delivered the
+    /// registration, which outlasts this connection.
     ///
     /// # Errors
-    /// [`CsError::Exist`]: a device with another name is registered. [`CsError::Access`]: the configuration does not
-    /// allow a device.
+    /// [`CsError::Exist`]: a device with another name is registered. [`CsError::Access`], also for the
+    /// other calls of a device: the configuration has arbiters, `two_node`, `auto_tie_breaker`,
+    /// `last_man_standing` or `allow_downscale`.
     fn qdevice_register(name: DeviceName) -> ()
         = Ask::new(Request::QdeviceRegister { name: Some(name) }, status);
 
@@ -102,7 +108,8 @@ calls! {
         = Ask::new(Request::QdeviceUpdate { old: Some(old), new: Some(new) }, status);
 
     /// Reports that the device is alive, and whether it votes for this node in this ring. Call it
-    /// again before `quorum.device.timeout` has passed.
+    /// again before `quorum.device.timeout` has passed. **A device that votes for two partitions at
+    /// a time causes split brain.**
     ///
     /// # Errors
     /// [`CsError::MessageError`]: `ring` is not the current ring; wait for the next [`Event::NodeList`].
@@ -111,7 +118,8 @@ calls! {
     fn qdevice_poll(name: DeviceName, cast_vote: bool, ring: RingId) -> ()
         = Ask::new(Request::QdevicePoll { name: Some(name), cast_vote, ring }, status);
 
-    /// Sets `master_wins`: whether the device's vote alone gives quorum.
+    /// Sets `master_wins`: whether the device's vote alone gives quorum. That can cause split brain
+    /// if the other nodes have a majority without the device.
     ///
     /// # Errors
     /// As [`Self::qdevice_unregister`].

@@ -19,7 +19,8 @@ pub enum SessionError {
     /// The daemon refuses for another reason, such as missing quorum, a missing right or a limit.
     #[error(transparent)]
     Refused(api::Error),
-    /// The claim has ended, because its session was not renewed in time.
+    /// The claim has ended, because its session was not renewed in time, or because a merge after
+    /// split brain has found a holder with a higher token.
     #[error("{0}")]
     Lost(String),
     /// The daemon does not run, or has closed the connection.

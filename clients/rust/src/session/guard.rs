@@ -58,6 +58,7 @@ impl Guard {
     }
 
     /// The fencing token: below 2^53, and higher than that of each earlier holder. 0 for an entry.
+    /// After forced quorum or the loss of state directories, that needs clocks that are about right.
     ///
     /// A holder can be paused just before a write. So send the token with each write, and let the
     /// receiver refuse one that is lower than the highest that it has seen.
