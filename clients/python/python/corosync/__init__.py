@@ -37,6 +37,7 @@ Events
 
 Errors
     `Error` has the code of corosync's C libraries. `Disconnected` means that a new connection can help.
+    A group name that is too long, or a negative time, raises `ValueError` before anything is sent.
 
 After a fork
     The child must open connections of its own. Those of the parent continue there.

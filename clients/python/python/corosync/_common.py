@@ -53,6 +53,7 @@ class Error(Exception):
 
     - `ErrorCode.ACCESS`: the program's user may not do this (``uidgid`` in the daemon's configuration).
     - `ErrorCode.BAD_HANDLE`: the connection is not open, or belongs to the parent process.
+    - `ErrorCode.TRY_AGAIN`: the call would have to wait while 64 MiB of events are unread. It has had no effect.
     - `ErrorCode.LIBRARY`: a system call failed, or the daemon sent invalid data.
     """
 
@@ -69,8 +70,9 @@ class Error(Exception):
 class Disconnected(Error):
     """There is no connection to the daemon: it is not running, not ready, or has exited.
 
-    The daemon also disconnects a client that does not read its events. Everything that belongs to the connection has
-    ended, such as memberships of groups. Open the client again, and treat earlier data as outdated::
+    The daemon also disconnects a client that does not read its events, or whose user has lost a right. Everything that
+    belongs to the connection has ended, such as memberships of groups, and a call that was under way may or may not
+    have been carried out. Open the client again, and treat earlier data as outdated::
 
         client = cpg.Client(within=math.inf)
         while True:

@@ -1,4 +1,7 @@
-"""cmap: configuration, state of the daemon, and statistics, as typed values with dotted keys."""
+"""cmap: configuration, state of the daemon, and statistics, as typed values with dotted keys.
+
+The map is local: other nodes do not see what a client writes, and it ends with the daemon.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +39,7 @@ Event: TypeAlias = Change
 class Client(Connection[Event]):
     """A connection to the cmap service.
 
-    A key has 3 to 255 characters of ``a-z A-Z 0-9 . _ - / :``. `ErrorCode.NAME_TOO_LONG`: the name cannot be a key.
+    A key has 3 to 255 characters of ``a-z A-Z 0-9 . _ - / :``.
     """
 
     def __init__(self, instance: str | None = None, *, within: float = 0.0) -> None:
@@ -62,10 +65,13 @@ class Client(Connection[Event]):
     def set(self, key: str, value: Value, kind: Kind | None = None) -> Call[None]:
         """Sets a key, and creates it if it does not exist. Values have at most 16,384 bytes.
 
-        Without ``kind``, an ``int`` becomes a ``u32``, and a ``float`` a ``dbl``.
+        Without ``kind``, an ``int`` becomes a ``u32``, and a ``float`` a ``dbl``. A value that does not fit its
+        kind raises `OverflowError`, `TypeError` or `ValueError`.
 
-        `ErrorCode.ACCESS`: only the daemon may set this key. `ErrorCode.INVALID_PARAM`: the value or its type is not
-        valid for this key.
+        After an error, the key is unchanged. `ErrorCode.NAME_TOO_LONG`: the name cannot be a key, also because of its
+        characters. `ErrorCode.ACCESS`: only the daemon or root may set this key. `ErrorCode.INVALID_PARAM`: the value
+        or its type is not valid for this key. `ErrorCode.NO_SPACE`: all clients together would have more than 16,384
+        keys or 16 MiB.
         """
         return self._cmap.set(key, value, kind)
 
@@ -77,7 +83,7 @@ class Client(Connection[Event]):
         return self._cmap.delete(key)
 
     def adjust(self, key: str, step: int) -> Call[None]:
-        """Adds ``step`` to an integer. The result wraps on overflow.
+        """Adds ``step``, a signed 32-bit number, to an integer. The result wraps on overflow.
 
         `ErrorCode.NOT_EXIST`: there is no such key. `ErrorCode.INVALID_PARAM`: the value is not an integer.
         `ErrorCode.ACCESS`: only the daemon may set this key.
@@ -93,7 +99,11 @@ class Client(Connection[Event]):
         return self._cmap.entries(prefix)
 
     def track(self, name: str, *, prefix: bool = False) -> Call[Tracker]:
-        """Requests an event for each change of a key, which need not exist. With ``prefix``, of all keys that start so."""
+        """Requests an event for each change of a key, which need not exist. With ``prefix``, of all keys that start so.
+
+        `ErrorCode.NO_RESOURCES`: the connection has 128 trackers, or 8 that match one key. A user without the right
+        ``manage`` has 128 on all connections together, and 8 for the statistics.
+        """
         return self._cmap.track(name, prefix)
 
     def untrack(self, tracker: Tracker) -> Call[None]:

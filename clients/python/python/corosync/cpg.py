@@ -23,7 +23,7 @@ class Member(NamedTuple):
 
     nodeid: int
     pid: int
-    """The process id as the daemon's machine has it. In a container, that is not what ``os.getpid`` returns."""
+    """Its ``os.getpid()``. In a container, a user without the right ``manage`` may get the host's process id instead."""
 
 
 class Reason(IntEnum):
@@ -63,7 +63,7 @@ class ConfigurationChange:
 
 @dataclass(frozen=True, slots=True)
 class TotemConfigurationChange:
-    """Nodes have joined or left the ring. The resulting changes of the group follow."""
+    """Nodes have joined or left the ring. The resulting changes of the group come before it."""
 
     ring: RingId
     members: tuple[int, ...]
@@ -86,11 +86,13 @@ class Client(Connection[Event]):
         super().__init__(self._cpg)
 
     def join(self, group: bytes, *, with_ring: bool = False) -> Call[None]:
-        """Joins a group, whose name has at most 128 bytes. The first event is the change that lists this process.
+        """Joins a group, whose name has at most 128 bytes. Its first event is the change that lists this process.
 
         ``with_ring`` requests a `TotemConfigurationChange` with the current ring, too.
 
         `ErrorCode.EXIST`: this process is in the group already, or this client is in a group.
+        `ErrorCode.NO_RESOURCES`: this node's processes have 16,384 memberships, or the group has 64 members and the user
+        has neither the right ``manage`` nor pacemaker's group.
         """
         return self._cpg.join(group, with_ring)
 
@@ -104,21 +106,22 @@ class Client(Connection[Event]):
         return self._cpg.leave(group)
 
     def multicast(self, message: bytes, *, safe: bool = False) -> Call[None]:
-        """Sends a message of up to 4 GiB to the group.
+        """Sends a message of less than 4 GiB to the group.
 
         All members get it at the same position in the total order. With ``safe``, they get it when every node of the ring holds
-        it: then it survives any crash.
+        it in memory, so that the crash of a node cannot take it from the others.
 
-        The call ends when the daemon has accepted the message. The message has been sequenced once it comes
-        back as an event. If the daemon exits before that, the result is unknown. A message above 1,047,552 bytes is
-        sent in fragments, which the receivers reassemble.
+        The call ends when the message is queued for the daemon. The message has been sequenced once it comes
+        back as an event. If the connection ends before that, the result is unknown. A message above 1,047,552 bytes is
+        sent in fragments, which the receivers reassemble; the call then waits until the ring has delivered it.
 
         `ErrorCode.NOT_EXIST`: a message in fragments from a client in no group. Smaller ones are dropped.
+        `ErrorCode.TOO_BIG`: it is too large. A user with neither the right ``manage`` nor pacemaker's group may send 64 MiB.
         """
         return self._cpg.multicast(message, safe)
 
     def members(self, group: bytes) -> Call[tuple[Member, ...]]:
-        """The members of any group. Members of the group should use its events, which are ordered with the messages."""
+        """The members of any group, at most 384. Members should use its events, which are ordered with the messages."""
         return self._cpg.members(group)
 
     def groups(self) -> Call[dict[bytes, tuple[Member, ...]]]:

@@ -65,7 +65,9 @@ class Client(Connection[Event]):
     def join(self, *groups: bytes) -> Call[None]:
         """Joins groups, whose keys have at most 32 bytes. Messages to them are then events of this client.
 
-        `ErrorCode.TOO_MANY_GROUPS`: more than 50 in one call, or 1,000 in all.
+        Shorter keys are padded with zeros. A group that is joined twice must be left twice.
+
+        `ErrorCode.TOO_MANY_GROUPS`: more than 50 in one call, or 1,024 in all. None of the groups was joined.
         """
         return self._evs.join(groups)
 
@@ -83,7 +85,7 @@ class Client(Connection[Event]):
 
         A message without any group is dropped.
 
-        `ErrorCode.TOO_BIG`. `ErrorCode.TOO_MANY_GROUPS`: more than 50.
+        `ErrorCode.TOO_BIG`, or `ErrorCode.TOO_MANY_GROUPS` for more than 50: nothing was sent.
         """
         return self._evs.multicast(message, groups, safe)
 

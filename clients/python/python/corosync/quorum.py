@@ -24,7 +24,10 @@ class Quorum:
 
 @dataclass(frozen=True, slots=True)
 class NodeList:
-    """The members have changed. `Quorum` follows with the result."""
+    """The members have changed. `Quorum` follows with the result.
+
+    A node that has restarted, or was in another ring meanwhile, is in both ``joined`` and ``left``.
+    """
 
     ring: RingId
     members: tuple[int, ...]
@@ -52,7 +55,7 @@ class Client(Connection[Event]):
         return self._quorum.quorate()
 
     def has_provider(self) -> Call[bool]:
-        """Whether the configuration names a quorum provider. Without one, every node always has quorum."""
+        """Whether the configuration names a quorum provider. Without one, every node in a ring has quorum."""
         return self._quorum.has_provider()
 
     def track(self) -> Call[None]:

@@ -4,7 +4,7 @@
         write(data, fencing_token=lock.token)
 
 Nothing outlives its process. Names belong to the user that runs the program: the lock "backup" of root is another one
-than that of www-data. A name has 1 to 255 bytes, and a value up to 1,024.
+than that of www-data. A name has 1 to 255 bytes of UTF-8 without control characters, and a value up to 1,024.
 
 A claim is lost if the daemon ends, or if the process is frozen for the timeout of its `Session`. A lock or a leadership is
 also lost if the node has no quorum for so long. No exception interrupts the block then: ask `is_held`, or wait for `lost`.
@@ -153,14 +153,19 @@ class Lock(_Claimant):
     """A lock for the whole cluster, with the methods of `threading.Lock`. First come, first served; not reentrant."""
 
     def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
-        """Waits for it, also without quorum. Returns False if another one still has it when the time is over.
+        """Waits for it, also without quorum. Returns False if another one still has it after ``timeout`` seconds.
 
-        Raises `Unavailable` if something else is in the way then, and `Disconnected` if the daemon does not run.
+        Raises `Unavailable` if something else is in the way then, and `Disconnected` if the daemon has never answered
+        this session or is not back in time. An error leaves no claim behind.
+
+        `ErrorCode.INVALID_PARAM`: the name, the value or an option of the session is not valid. `ErrorCode.ACCESS`: the
+        user lacks the right ``use``. `ErrorCode.NO_RESOURCES`: it has too many sessions or claims.
+        `ErrorCode.FAILED_OPERATION`: there is no quorum provider, or its lease is off.
         """
         return self._acquire(blocking, timeout)
 
     def release(self) -> None:
-        """Releases it. Raises `RuntimeError` if it is not acquired."""
+        """Releases it, and waits up to a second for the ring to order that. Raises `RuntimeError` if it is not acquired."""
         self._release().wait()
 
     def __enter__(self) -> Self:
