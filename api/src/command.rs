@@ -8,8 +8,12 @@ use serde::{Deserialize, Serialize};
 /// client disconnects.
 ///
 /// After an [`Error`](super::Error), nothing has changed, unless its kind is
-/// [`OutcomeUnknown`](super::ErrorKind::OutcomeUnknown). After a success,
-/// [`NodeState`](super::NodeState) shows what is not in effect yet: `removal_waits_for`,
+/// [`OutcomeUnknown`](super::ErrorKind::OutcomeUnknown). The exceptions are `Restart` and
+/// `ExpectPause`: after [`Failed`](super::ErrorKind::Failed) or [`Busy`](super::ErrorKind::Busy),
+/// the ring may still deliver them.
+///
+/// A command needs the right [`Manage`](super::Right::Manage), unless it is only for root. After a
+/// success, [`NodeState`](super::NodeState) shows what is not in effect yet: `removal_waits_for`,
 /// `quorum.obstacle` and `host.config.restart_needed`.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case", tag = "command", deny_unknown_fields)]
@@ -20,6 +24,7 @@ pub enum Command {
     /// have written the file. Only for root.
     ReplaceConfig {
         /// The new file, in the syntax of the present ones, with a higher `totem.config_version`.
+        /// The whole command may have 2 MiB as JSON.
         text: String,
         /// The absent nodes are off. If they are needed for quorum or for the change, quorum is
         /// forced.
@@ -27,19 +32,23 @@ pub enum Command {
         force: bool,
     },
     /// All nodes change to a new cluster key. It succeeds when all members have written the key.
+    /// Without `force`, it needs all nodes.
     RotateKey {
-        /// The absent nodes are off. They keep the old key, and without quorum the members get it.
+        /// The absent nodes are off. They keep the old key, so copy the new one to them before they
+        /// start. If they are needed for quorum, quorum is forced.
         #[serde(default)]
         force: bool,
     },
-    /// Lets a new machine join through this node. Only for root.
+    /// Lets a new machine join through this node, which keeps at most 16 open invitations. Only for
+    /// root.
     Invite(Invitation),
     /// Revokes an unused invitation of this node. Only for root.
     Revoke {
         /// The name of the invited node.
         name: String,
     },
-    /// A member restarts its daemon. It succeeds when that member has agreed.
+    /// A member restarts its daemon. It succeeds when that member has agreed or has left the ring.
+    /// It is refused during another restart, and if the others would have no quorum without it.
     Restart {
         /// The member.
         node: u32,
@@ -48,7 +57,7 @@ pub enum Command {
     /// It succeeds at once. Only for root.
     CancelRestart,
     /// The others will wait for a member that is about to be paused. It succeeds when all members
-    /// know.
+    /// know. They deliver no messages while they wait.
     ExpectPause {
         /// The member.
         node: u32,
@@ -63,6 +72,8 @@ pub enum Command {
     },
     /// The absent nodes are off, so only the votes of the members are expected. It succeeds at
     /// once, and is lost if the membership changes meanwhile.
+    ///
+    /// **If the absent nodes run, or start out of reach, this causes split brain.**
     ForceQuorum {
         /// Otherwise it ends with a reload, or when all members have restarted.
         #[serde(default)]
@@ -75,7 +86,8 @@ pub enum Command {
 /// Permission for one new machine to become a node.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Invitation {
-    /// The name of the node. An unused invitation for the same name ends.
+    /// The name of the node: 1 to 255 bytes, without control characters. An unused invitation for
+    /// the same name ends.
     pub name: String,
     /// How long it is valid. With 0, only the earlier one ends.
     pub seconds: u32,

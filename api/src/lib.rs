@@ -3,6 +3,7 @@
 //!
 //! The nodes of a cluster may run different releases. So readers ignore unknown fields, missing
 //! fields take their defaults, and an unknown word of an enum becomes its variant `Unknown`.
+//! Requests are the exception: the daemon refuses what it does not know in them.
 //!
 //! Names end with their unit. `_ms_ago` counts back from the moment at which a state was taken.
 
@@ -152,11 +153,11 @@ words! {
         OutcomeUnknown "outcome_unknown"
         /// The daemon cannot do it now. The same request may succeed later.
         Busy "busy"
-        /// It was attempted, and has failed.
+        /// It was attempted, and has failed or timed out. See [`Command`] for what may remain.
         Failed "failed"
         /// Another client has the lock or the leadership.
         Locked "locked"
-        /// The user has too many sessions or claims.
+        /// The user has too many sessions or claims, or the list of claims would be too long.
         LimitExceeded "limit_exceeded"
     }
 }

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 pub enum Right {
     /// Read members, links, quorum, cmap and statistics.
     Read,
-    /// Also join groups, and send and receive messages. Clients that run on a cluster need no more.
+    /// Also join groups, send and receive messages, and have sessions. Clients that run on a cluster
+    /// need no more.
     Use,
     /// Also stop nodes, reload, change votes, vote as a quorum device, and write to cmap.
     Manage,

@@ -138,7 +138,8 @@ pub struct Claims {
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SessionQuery {
-    /// All claims end if the client sends nothing for so long. See [`SESSION_TIMEOUTS_MS`].
+    /// All claims end if the client sends no claim or renewal for so long. It must be within
+    /// [`SESSION_TIMEOUTS_MS`], and is [`SESSION_TIMEOUT_MS`] by default.
     pub timeout_ms: Option<u32>,
     /// The user whose names are claimed. Only root may name another one than itself.
     pub owner: Option<String>,
@@ -168,7 +169,8 @@ pub enum SessionRequest {
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ClaimRequest {
-    /// Names the claim in events. No other claim of the session may have it at the same time.
+    /// Names the claim in events. No other claim of the session may have it at the same time;
+    /// otherwise the session ends.
     pub id: u64,
     /// What is claimed.
     pub kind: ClaimKind,
@@ -213,7 +215,8 @@ pub enum SessionEvent {
         /// The first claim of the name, if the error is `locked`.
         holder: Option<Box<Claim>>,
     },
-    /// The claim has ended, because its deadline or the session's timeout has passed.
+    /// The claim has ended, because its deadline or the session's timeout has passed, or because a
+    /// merge after split brain has found a holder with a higher token.
     Lost {
         /// That of the claim.
         id: u64,

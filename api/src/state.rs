@@ -51,8 +51,8 @@ pub struct NodeState {
     pub counters: Counters,
     /// Its machine, process and files.
     pub host: Host,
-    /// Its events, the oldest first: the latest of this run, or those of its history since the time
-    /// that was asked for.
+    /// Its events, the oldest first: the last 128 of this run, or those of its history since the
+    /// time that was asked for.
     pub events: Vec<Event>,
     /// Earlier events are missing in `events`, because of a limit or because the disk did not
     /// respond.
@@ -100,7 +100,7 @@ impl NodeState {
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 pub struct View {
-    /// Without a quorum provider, every partition is quorate.
+    /// Without a quorum provider, a node is quorate from its first ring on.
     pub is_quorate: bool,
     /// `None` before the first ring.
     pub ring: Option<RingId>,
