@@ -56,7 +56,10 @@ pub(super) fn matrix(matrix: &Matrix) -> Section {
         .iter()
         .map(|target| format!("{target}\n"))
         .collect();
-    let (paced, full): (Vec<Row>, Vec<Row>) = rows.iter().partition(|row| row.is_paced());
+    let (paced, full): (Vec<Row>, Vec<Row>) = rows
+        .iter()
+        .filter(|row| LISTED.contains(&row.point.to_string().as_str()))
+        .partition(|row| row.is_paced());
     let markdown = format!(
         "{}\n{targets}\n![{}](performance/latency.svg)\n\n{}\n![{}](performance/throughput.svg)\n\n{}",
         Target::HEADING,
@@ -136,6 +139,22 @@ fn rate(per_second: f64) -> String {
     format!("{} msg/s", readable(per_second))
 }
 
+/// The points that have a row in the tables. The targets cover all points.
+const LISTED: [&str; 12] = [
+    "rate=50",
+    "senders=all rate=50",
+    "rtt=2 rate=50",
+    "rtt=20 rate=50",
+    "nodes=8 rtt=20 rate=1000",
+    "rtt=2 loss=1 rate=200",
+    "rate=max",
+    "size=65536 rate=max",
+    "rtt=20 size=1024 rate=max",
+    "nodes=8 size=1024 rate=max",
+    "rtt=2 loss=1 size=1024 rate=max",
+    "port=100 queue=1500 size=1024 rate=max",
+];
+
 /// The labels and points of the charts.
 const SIZES: [(&str, &str); 4] = [
     ("64 B", "rate=max"),
@@ -154,13 +173,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_matrix_has_the_points_of_the_charts() {
+    fn the_matrix_has_the_points_of_the_charts_and_tables() {
         let names: Vec<_> = Matrix::whole(1, 1.0)
             .chosen()
             .iter()
             .map(ToString::to_string)
             .collect();
         for (_, name) in SIZES.iter().chain(&ROUND_TRIPS) {
+            assert!(names.iter().any(|known| known == name), "{name}");
+        }
+        for name in LISTED {
             assert!(names.iter().any(|known| known == name), "{name}");
         }
     }
