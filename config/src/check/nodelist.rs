@@ -96,9 +96,15 @@ pub(crate) fn check(
         ip_version,
         clear_high_bit,
     };
-    let mut list = List::default();
+    let mut list = List {
+        resolver,
+        report,
+        nodes: Vec::new(),
+        owners: BTreeMap::new(),
+        keys: BTreeMap::new(),
+    };
     for section in sections {
-        list.add(section, &resolver, report);
+        list.add(section);
     }
     let nodes = list.nodes;
     if nodes.len() < sections.len() || local_nodeid.is_invalid() {
@@ -173,14 +179,21 @@ struct Home {
 }
 
 /// The nodes checked so far, and the ids, names and addresses in use.
-#[derive(Default)]
-struct List {
+struct List<'a> {
+    resolver: Resolver<'a>,
+    report: &'a mut Report,
     nodes: Vec<Node>,
-    ids: BTreeMap<u64, Owner>,
-    names: BTreeMap<String, Owner>,
-    addresses: BTreeMap<SocketAddr, Owner>,
+    owners: BTreeMap<Unique, Owner>,
     /// The key with which an address was first used.
     keys: BTreeMap<IpAddr, FirstUse>,
+}
+
+/// What no two nodes may share.
+#[derive(Eq, Ord, PartialEq, PartialOrd)]
+enum Unique {
+    Id(u64),
+    Name(String),
+    Address(SocketAddr),
 }
 
 /// The node that already uses an id, name or address.
@@ -196,8 +209,8 @@ struct FirstUse {
     owner: Owner,
 }
 
-impl List {
-    fn add(&mut self, section: &Found, resolver: &Resolver<'_>, report: &mut Report) {
+impl List<'_> {
+    fn add(&mut self, section: &Found) {
         let id = section.integer("nodeid");
         let name = section.text("name");
         let label = match (&name, &id) {
@@ -207,20 +220,13 @@ impl List {
         };
         if let Some(location) = id.location() {
             let what = format!("nodeid {}", id.value);
-            claim(&mut self.ids, id.value, &what, &label, location, report);
+            self.claim(Unique::Id(id.value), &what, &label, location);
         }
         if let Some(location) = name.location() {
             let what = format!("name {}", quoted(&name.value));
-            claim(
-                &mut self.names,
-                name.value.clone(),
-                &what,
-                &label,
-                location,
-                report,
-            );
+            self.claim(Unique::Name(name.value.clone()), &what, &label, location);
         }
-        let Some(homes) = self.homes(section, resolver, &label, report) else {
+        let Some(homes) = self.homes(section, &label) else {
             return;
         };
         let Some(first) = homes.first() else { return };
@@ -228,7 +234,7 @@ impl List {
         let node = if id.is_given() || id.is_invalid() {
             NodeId::new(id.narrow())
         } else {
-            self.number(first, resolver, &label, report)
+            self.number(first, &label)
         };
         let votes = section.integer("quorum_votes");
         let Some(node) = node else { return };
@@ -257,26 +263,21 @@ impl List {
     }
 
     /// The addresses of a node, at least one. `None` after an error was reported.
-    fn homes(
-        &mut self,
-        section: &Found,
-        resolver: &Resolver<'_>,
-        label: &str,
-        report: &mut Report,
-    ) -> Option<Vec<Home>> {
+    fn homes(&mut self, section: &Found, label: &str) -> Option<Vec<Home>> {
         if !Keys::any(section) {
-            report.error(&section.location, "[[nodelist.node]] has no `ring0_addr`");
+            self.report
+                .error(&section.location, "[[nodelist.node]] has no `ring0_addr`");
             return None;
         }
         let mut homes = Vec::new();
         let mut is_complete = true;
         for keys in Keys::all() {
             if section.has(keys.address) {
-                let home = self.home(section, keys, resolver, label, report);
+                let home = self.home(section, keys, label);
                 is_complete &= home.is_some();
                 homes.extend(home);
             } else if let Some(location) = section.location_of(keys.bind) {
-                report.warning(
+                self.report.warning(
                     location,
                     format!("{} has no effect without `{}`", keys.bind, keys.address),
                 );
@@ -286,14 +287,7 @@ impl List {
     }
 
     /// The address of a node on one link. `None` after an error was reported.
-    fn home(
-        &mut self,
-        section: &Found,
-        keys: Keys,
-        resolver: &Resolver<'_>,
-        label: &str,
-        report: &mut Report,
-    ) -> Option<Home> {
+    fn home(&mut self, section: &Found, keys: Keys, label: &str) -> Option<Home> {
         let text = section.text(keys.address);
         let location = text.location()?.clone();
         let not_one = |text: &Setting<String>| {
@@ -303,29 +297,23 @@ impl List {
                 quoted(&text.value)
             )
         };
-        let address = resolver.resolve(&text, keys.link, report)?;
+        let address = self.resolver.resolve(&text, keys.link, self.report)?;
         let ip = address.ip();
         if !usable(ip) {
-            report.error(&location, not_one(&text));
+            self.report.error(&location, not_one(&text));
             return None;
         }
         let what = match text.value == ip.to_string() {
             true => format!("{} {ip}", text.name),
             false => format!("{} {ip} ({})", text.name, quoted(&text.value)),
         };
-        if claim(
-            &mut self.addresses,
-            SocketAddr::new(ip, address.port()),
-            &what,
-            label,
-            &location,
-            report,
-        ) {
-            self.compare_links(keys.address, ip, &what, label, &location, report);
+        let unique = Unique::Address(SocketAddr::new(ip, address.port()));
+        if self.claim(unique, &what, label, &location) {
+            self.compare_links(keys.address, ip, &what, label, &location);
         }
         let bind = section.text(keys.bind);
         let bound = match bind.location() {
-            Some(_) => resolver.resolve(&bind, keys.link, report)?,
+            Some(_) => self.resolver.resolve(&bind, keys.link, self.report)?,
             None if bind.is_invalid() => return None,
             None => address,
         };
@@ -338,7 +326,8 @@ impl List {
             _ => None,
         };
         if let Some(problem) = problem {
-            report.error(bind.location().unwrap_or(&location), problem);
+            self.report
+                .error(bind.location().unwrap_or(&location), problem);
             return None;
         }
         Some(Home {
@@ -358,7 +347,6 @@ impl List {
         what: &str,
         label: &str,
         location: &Location,
-        report: &mut Report,
     ) {
         let owner = Owner {
             label: label.to_owned(),
@@ -373,7 +361,7 @@ impl List {
             } else {
                 "one of the two is wrong"
             };
-            report.warning(
+            self.report.warning(
                 location,
                 format!("{what} is also the {other} of {first} (line {line}): {why}"),
             );
@@ -382,18 +370,12 @@ impl List {
 
     /// The id of a node without `nodeid`: its IPv4 address, as in corosync, even if the node is
     /// reached at an IPv6 address. `None` after an error was reported.
-    fn number(
-        &mut self,
-        first: &Home,
-        resolver: &Resolver<'_>,
-        label: &str,
-        report: &mut Report,
-    ) -> Option<NodeId> {
+    fn number(&mut self, first: &Home, label: &str) -> Option<NodeId> {
         let address = match first.address.ip() {
             IpAddr::V4(address) => Some(address),
-            IpAddr::V6(_) => resolver.ipv4(&first.text),
+            IpAddr::V6(_) => self.resolver.ipv4(&first.text),
         };
-        let mask = if resolver.clear_high_bit {
+        let mask = if self.resolver.clear_high_bit {
             u32::MAX >> 1
         } else {
             u32::MAX
@@ -401,7 +383,7 @@ impl List {
         let number = address.map_or(0, |address| u32::from(address) & mask);
         let location = &first.location;
         let Some(node) = NodeId::new(number) else {
-            report.error(
+            self.report.error(
                 location,
                 format!(
                     "{label} has no `nodeid`, and none can be derived from its address: add one"
@@ -410,43 +392,29 @@ impl List {
             return None;
         };
         let what = format!("nodeid {node}, computed from the address,");
-        claim(&mut self.ids, number.into(), &what, label, location, report);
-        report.note(
+        self.claim(Unique::Id(number.into()), &what, label, location);
+        self.report.note(
             location,
             format!("{label} has no `nodeid`: {node} is computed from its address"),
         );
         Some(node)
     }
-}
 
-/// Records the node that uses an id, name or address. Reports an error if another node already uses
-/// it, and then returns `false`.
-fn claim<K: Ord>(
-    owners: &mut BTreeMap<K, Owner>,
-    thing: K,
-    what: &str,
-    label: &str,
-    location: &Location,
-    report: &mut Report,
-) -> bool {
-    if let Some(owner) = owners.get(&thing) {
-        report.error(
-            location,
-            format!(
-                "{what} is already used by {} on line {}",
-                owner.label, owner.line
-            ),
-        );
-        return false;
-    }
-    owners.insert(
-        thing,
-        Owner {
+    /// Records the node that uses an id, name or address. Reports an error if another node already
+    /// uses it, and then returns `false`.
+    fn claim(&mut self, thing: Unique, what: &str, label: &str, location: &Location) -> bool {
+        if let Some(Owner { label, line }) = self.owners.get(&thing) {
+            let message = format!("{what} is already used by {label} on line {line}");
+            self.report.error(location, message);
+            return false;
+        }
+        let owner = Owner {
             label: label.to_owned(),
             line: location.line,
-        },
-    );
-    true
+        };
+        self.owners.insert(thing, owner);
+        true
+    }
 }
 
 /// Resolves the addresses of the nodes, and computes their missing node ids.
