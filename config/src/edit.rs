@@ -26,7 +26,7 @@ use protocol::crypto::ClusterKey;
 use crate::{
     convert::{toml_name, toml_text, toml_value},
     diagnostic::{Diagnostics, Report, quoted},
-    host_lookup::{LOOKUPS_MAX, ThisHost, TimeLimited},
+    host_lookup::{LOOKUPS_MAX, ThisHost},
     keyfile,
     keys::{self, Section, Shape, full_name, section},
     parser::{
@@ -261,9 +261,8 @@ impl ConfigText {
     /// # Errors
     /// As for [`parse`](crate::parse).
     pub fn check_as(&mut self, nodeid: u32, directory: &Path) -> Result<Config, Diagnostics> {
-        let host = TimeLimited {
-            host: &ThisHost,
-            until: Instant::now() + LOOKUPS_MAX,
+        let host = ThisHost {
+            lookups_until: Some(Instant::now() + LOOKUPS_MAX),
         };
         let parse = |text: &str| crate::loader::parse_on(&host, text, &self.file_name, directory);
         let found = parse(&self.text);

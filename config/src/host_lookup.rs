@@ -28,11 +28,21 @@ pub trait Host {
 }
 
 /// This machine. Resolving names over the network can take seconds.
-#[derive(Debug)]
-pub(crate) struct ThisHost;
+#[derive(Debug, Default)]
+pub(crate) struct ThisHost {
+    /// No name is resolved from then on. A text from another machine may have thousands of names,
+    /// whose name server answers as slowly as the sender likes.
+    pub(crate) lookups_until: Option<Instant>,
+}
 
 impl Host for ThisHost {
     fn resolve(&self, name: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+        if self.lookups_until.is_some_and(|at| Instant::now() >= at) {
+            let seconds = LOOKUPS_MAX.as_secs();
+            return Err(io::Error::other(format!(
+                "earlier names took {seconds} s; check DNS, or use /etc/hosts"
+            )));
+        }
         Ok((name, port).to_socket_addrs()?.collect())
     }
 
@@ -62,47 +72,8 @@ impl Host for ThisHost {
     }
 }
 
-/// A machine that resolves names for a limited time. A text from another machine may have thousands
-/// of names, whose name server answers as slowly as the sender likes.
-pub(crate) struct TimeLimited<'a> {
-    pub(crate) host: &'a dyn Host,
-    pub(crate) until: Instant,
-}
-
 /// How long the check of a changed text may start new lookups.
 pub(crate) const LOOKUPS_MAX: Duration = Duration::from_secs(20);
-
-impl Host for TimeLimited<'_> {
-    fn resolve(&self, name: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-        if Instant::now() >= self.until {
-            let seconds = LOOKUPS_MAX.as_secs();
-            return Err(io::Error::other(format!(
-                "earlier names took {seconds} s; check DNS, or use /etc/hosts"
-            )));
-        }
-        self.host.resolve(name, port)
-    }
-
-    fn is_local(&self, address: SocketAddr) -> bool {
-        self.host.is_local(address)
-    }
-
-    fn host_name(&self) -> String {
-        self.host.host_name()
-    }
-
-    fn user(&self, name: &str) -> io::Result<Option<u32>> {
-        self.host.user(name)
-    }
-
-    fn group(&self, name: &str) -> io::Result<Option<u32>> {
-        self.host.group(name)
-    }
-
-    fn key(&self, path: &Path) -> Result<KeyFile, KeyFileError> {
-        self.host.key(path)
-    }
-}
 
 /// Whether an interface has this address. With `net.ipv4.ip_nonlocal_bind`, which load balancers
 /// need, a socket can be bound to any address, including those of the other nodes.
@@ -130,9 +101,8 @@ mod tests {
     #[test]
     fn no_name_is_looked_up_after_the_time_for_a_text_has_passed() {
         let text = "[[nodelist.node]]\nnodeid = 1\nring0_addr = \"localhost\"\n";
-        let host = TimeLimited {
-            host: &ThisHost,
-            until: Instant::now(),
+        let host = ThisHost {
+            lookups_until: Some(Instant::now()),
         };
         let problems = crate::parse_on(&host, text, "corosync.toml", Path::new("/nonexistent"))
             .expect_err("too late");
@@ -149,6 +119,6 @@ mod tests {
         let has = |address: &str| has_interface(address.parse().expect("an address"));
         assert!(has("127.0.0.1") && has("127.0.0.2"));
         assert!(!has("192.0.2.77") && !has("2001:db8::77"));
-        assert!(ThisHost.is_local("127.0.0.3:5405".parse().expect("an address")));
+        assert!(ThisHost::default().is_local("127.0.0.3:5405".parse().expect("an address")));
     }
 }

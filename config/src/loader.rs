@@ -172,7 +172,7 @@ fn unreadable(file_name: &str, error: &io::Error) -> Diagnostics {
 /// # Errors
 /// As for [`load`].
 pub fn parse(text: &str, file_name: &str, directory: &Path) -> Result<Config, Diagnostics> {
-    parse_on(&ThisHost, text, file_name, directory)
+    parse_on(&ThisHost::default(), text, file_name, directory)
 }
 
 /// The same for another machine.
