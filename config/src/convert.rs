@@ -78,33 +78,20 @@ impl fmt::Display for Change {
             before,
             fate,
         } = self;
+        write!(f, "{location}: ")?;
         match fate {
-            Fate::Respelt(value) => {
-                write!(f, "{location}: changed: {key}: {before} becomes {value}")
-            }
+            Fate::Respelt(value) => write!(f, "changed: {key}: {before} becomes {value}"),
             Fate::Renamed { key: new, value } => {
-                write!(
-                    f,
-                    "{location}: changed: {key}: {before} becomes {new} = {value}"
-                )
+                write!(f, "changed: {key}: {before} becomes {new} = {value}")
             }
             Fate::Dropped(reason) => {
-                write!(
-                    f,
-                    "{location}: dropped: {key}: {before} has no effect here: {reason}"
-                )
+                write!(f, "dropped: {key}: {before} has no effect here: {reason}")
             }
-            Fate::Added => write!(
+            Fate::Added => write!(f, "added: {key} = {before}: the default of a corosync.conf"),
+            Fate::OtherDefault(value) => write!(
                 f,
-                "{location}: added: {key} = {before}: the default of a corosync.conf"
+                "default: {key} is not set: corosync's default is {before}, here it is {value}"
             ),
-            Fate::OtherDefault(value) => {
-                write!(
-                    f,
-                    "{location}: default: {key} is not set: corosync's default is {before}, here \
-                     it is {value}"
-                )
-            }
         }
     }
 }

@@ -404,9 +404,7 @@ impl ConfigText {
             .iter()
             .rfind(|part| part.path == NODE)
             .filter(|part| part.end.is_some());
-        let Some(last) = last else {
-            return Err(EditError::Layout("the node list".to_owned()));
-        };
+        let last = last.ok_or_else(unclear_node_list)?;
         let block = last.like(self.dialect, "node", &lines);
         let at = last.lines.end;
         let index = parts.iter().filter(|part| part.path == NODE).count();
@@ -431,9 +429,7 @@ impl ConfigText {
             .filter(|part| part.path == NODE)
             .nth(index)
             .filter(|part| part.end.is_some());
-        let Some(part) = part else {
-            return Err(EditError::Layout("the node list".to_owned()));
-        };
+        let part = part.ok_or_else(unclear_node_list)?;
         // Comments above the first node are often about the whole list.
         let start = if index == 0 {
             part.lines.start
@@ -455,7 +451,7 @@ impl ConfigText {
             }
         }
         if self.statements(&text).map_err(EditError::Syntax)? != expected {
-            return Err(EditError::Layout("the node list".to_owned()));
+            return Err(unclear_node_list());
         }
         self.text = text;
         self.change_expected(-i64::from(votes))
@@ -732,6 +728,10 @@ fn is_section(path: &str) -> bool {
 
 fn is_repeated(path: &str) -> bool {
     keys::find_section(path).is_some_and(|section| section.shape == Shape::Repeated)
+}
+
+fn unclear_node_list() -> EditError {
+    EditError::Layout("the node list".to_owned())
 }
 
 fn address_key(link: u8) -> String {

@@ -34,24 +34,21 @@ pub fn load(path: &Path) -> Result<Config, Diagnostics> {
     let file_name = path.to_string_lossy();
     let text = read_text(path).map_err(|error| unreadable(&file_name, &error))?;
     let mut config = parse(&text, &file_name, path.parent().unwrap_or(Path::new(".")))?;
+    let mut warn = |file: &Path, message| {
+        config.warnings.push(Diagnostic {
+            location: Location::start_of(file),
+            severity: Severity::Warning,
+            message,
+        });
+    };
     if path
         .metadata()
         .is_ok_and(|metadata| metadata.mode() & 0o002 != 0)
     {
-        let warning = Diagnostic {
-            location: Location::start_of(path),
-            severity: Severity::Warning,
-            message: EXPOSED.to_owned(),
-        };
-        config.warnings.push(warning);
+        warn(path, EXPOSED.to_owned());
     }
     if let Some(other) = newer_conf(path) {
-        let message = format!("{OTHER_FILE}; {WHAT_TO_DO}");
-        config.warnings.push(Diagnostic {
-            location: Location::start_of(&other),
-            severity: Severity::Warning,
-            message,
-        });
+        warn(&other, format!("{OTHER_FILE}; {WHAT_TO_DO}"));
     }
     Ok(config)
 }

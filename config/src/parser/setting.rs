@@ -156,19 +156,11 @@ impl Setting<u64> {
 /// Name, value and origin, for example `join (50 ms, line 13)`.
 impl fmt::Display for Setting<u64> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let unit = self.unit.suffix();
+        write!(f, "{} ({}{}", self.name, self.value, self.unit.suffix())?;
         match &self.source {
-            Source::File(location) => {
-                write!(
-                    f,
-                    "{} ({}{unit}, line {})",
-                    self.name, self.value, location.line
-                )
-            }
-            Source::Default | Source::Invalid => {
-                write!(f, "{} ({}{unit} by default)", self.name, self.value)
-            }
-            Source::Derived(how, _) => write!(f, "{} ({}{unit}: {how})", self.name, self.value),
+            Source::File(location) => write!(f, ", line {})", location.line),
+            Source::Default | Source::Invalid => write!(f, " by default)"),
+            Source::Derived(how, _) => write!(f, ": {how})"),
         }
     }
 }
