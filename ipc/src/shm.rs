@@ -20,15 +20,13 @@ use std::{
     io,
     os::fd::{AsFd, BorrowedFd, OwnedFd},
     sync::atomic::Ordering,
-    time::Duration,
 };
 
-use bytes::{Bytes, BytesMut};
 use rustix::fs::{self, Mode, OFlags};
 
 pub(crate) use credentials::peer_credentials;
 use mapping::Area;
-use ring_buffer::{Reader, Writer};
+use ring_buffer::Writer;
 use ring_layout::{
     CONTROL_FILE_BYTES, CONTROL_FLOW, DATA_FILE_BYTES, FLOW_CONTROL, HEADER_FILE_BYTES, REF_COUNT,
     REQUEST_HEADER_FILE_BYTES, WORD_COUNT,
@@ -36,7 +34,7 @@ use ring_layout::{
 
 pub use credentials::Credentials;
 pub use ring_buffer::RingError;
-pub(crate) use ring_buffer::WriteError;
+pub(crate) use ring_buffer::{Reader, WriteError};
 
 use crate::message::Encode;
 
@@ -52,8 +50,9 @@ pub(crate) struct RingPaths {
 #[derive(Debug)]
 pub(crate) struct ClientRings {
     pub(crate) requests: RequestRing,
-    pub(crate) replies: ReplyRing,
-    pub(crate) events: EventRing,
+    pub(crate) replies: Reader,
+    /// The doorbell of an event may arrive earlier or later than the event.
+    pub(crate) events: Reader,
 }
 
 /// The client's end of the request ring.
@@ -62,14 +61,6 @@ pub(crate) struct RequestRing {
     ring: Writer,
     header: Area,
 }
-
-/// The client's end of the reply ring.
-#[derive(Debug)]
-pub(crate) struct ReplyRing(Reader);
-
-/// The client's end of the event ring.
-#[derive(Debug)]
-pub(crate) struct EventRing(Reader);
 
 impl ClientRings {
     /// Attaches to the rings that the server's answer names.
@@ -102,8 +93,8 @@ impl ClientRings {
                 header: requests[0].clone(),
                 ring: writer(requests),
             },
-            replies: ReplyRing(reader(replies)),
-            events: EventRing(reader(events)),
+            replies: reader(replies),
+            events: reader(events),
         })
     }
 }
@@ -117,24 +108,6 @@ impl RequestRing {
     /// The flow-control word: what the server allows this client to send.
     pub(crate) fn flow_control(&self) -> u32 {
         self.header.u32(FLOW_CONTROL).load(Ordering::Acquire)
-    }
-}
-
-impl ReplyRing {
-    /// Waits at most `timeout` for a reply.
-    pub(crate) fn wait(
-        &mut self,
-        pool: &mut BytesMut,
-        timeout: Duration,
-    ) -> Result<Option<Bytes>, RingError> {
-        self.0.wait(pool, timeout)
-    }
-}
-
-impl EventRing {
-    /// The next event, if there is one. Its doorbell may arrive earlier or later.
-    pub(crate) fn read(&mut self, pool: &mut BytesMut) -> Result<Option<Bytes>, RingError> {
-        self.0.read(pool)
     }
 }
 

@@ -15,7 +15,7 @@ use rustix::{
 };
 
 use super::{ConnectionError, Stream};
-use crate::{shm::EventRing, socket::EventSocket};
+use crate::{shm::Reader, socket::EventSocket};
 
 /// Receives events.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ pub struct Events {
 
 #[derive(Debug)]
 pub(super) enum Channel {
-    Ring(EventRing),
+    Ring(Reader),
     Socket(EventSocket),
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 
 use super::{ConnectionError, Stream};
-use crate::{shm::ReplyRing, socket::ReplySocket};
+use crate::{shm::Reader, socket::ReplySocket};
 
 /// Receives replies, in the order of their requests.
 #[derive(Debug)]
@@ -17,7 +17,7 @@ pub struct Replies {
 
 #[derive(Debug)]
 pub(super) enum Channel {
-    Ring(ReplyRing),
+    Ring(Reader),
     Socket(ReplySocket),
 }
 

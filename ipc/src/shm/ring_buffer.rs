@@ -60,7 +60,7 @@ pub(crate) enum WriteError {
 
 /// The reading end of a ring.
 #[derive(Debug)]
-pub(super) struct Reader {
+pub(crate) struct Reader {
     header: Area,
     data: Area,
     next: u32,
@@ -91,7 +91,7 @@ impl Reader {
     }
 
     /// Removes the oldest chunk, if there is one. Its bytes are copied once, to the end of `pool`.
-    pub(super) fn read(&mut self, pool: &mut BytesMut) -> Result<Option<Bytes>, RingError> {
+    pub(crate) fn read(&mut self, pool: &mut BytesMut) -> Result<Option<Bytes>, RingError> {
         if Semaphore::of(&self.header).try_take() {
             self.take(pool).map(Some)
         } else if self.header.is_broken() {
@@ -102,7 +102,7 @@ impl Reader {
     }
 
     /// As [`Self::read`], but waits at most `timeout` for a chunk.
-    pub(super) fn wait(
+    pub(crate) fn wait(
         &mut self,
         pool: &mut BytesMut,
         timeout: std::time::Duration,
