@@ -10,7 +10,7 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use ipc::message::{
-    self, CsError, MessageError, Service,
+    self, MessageError, Service,
     cfg::{Command, Reply, Request},
 };
 
@@ -130,14 +130,11 @@ impl Protocol for Cfg {
     type Event = Event;
     type DecoderState = ();
 
-    fn decode_reply(
-        request: &Request,
-        bytes: Bytes,
-    ) -> Result<Result<Reply, CsError>, MessageError> {
+    fn decode_reply(request: &Request, bytes: Bytes) -> Result<Answer<Reply>, MessageError> {
         Ok(match message::Reply::decode_cfg(request, bytes)? {
-            message::Reply::Cfg(reply) => Ok(reply),
-            message::Reply::Refused(code) => Err(code),
-            _ => Err(CsError::Library),
+            message::Reply::Cfg(reply) => Some(Ok(reply)),
+            message::Reply::Refused(code) => Some(Err(code)),
+            _ => None,
         })
     }
 

@@ -137,14 +137,11 @@ impl Protocol for Cmap {
     type Event = Event;
     type DecoderState = ();
 
-    fn decode_reply(
-        request: &Request,
-        bytes: Bytes,
-    ) -> Result<Result<Reply, CsError>, MessageError> {
+    fn decode_reply(request: &Request, bytes: Bytes) -> Result<Answer<Reply>, MessageError> {
         Ok(match message::Reply::decode_cmap(request, bytes)? {
-            message::Reply::Cmap(reply) => Ok(reply),
-            message::Reply::Refused(code) => Err(code),
-            _ => Err(CsError::Library),
+            message::Reply::Cmap(reply) => Some(Ok(reply)),
+            message::Reply::Refused(code) => Some(Err(code)),
+            _ => None,
         })
     }
 

@@ -125,7 +125,7 @@ impl<P: Protocol> Core<P> {
                 }
             };
             let reply = P::decode_reply(dialogue.request(), reply)?;
-            match dialogue.handle_reply(reply)? {
+            match dialogue.handle_reply(reply.unwrap_or(Err(CsError::Library)))? {
                 Step::Done(output) => return Ok(output),
                 Step::Again => busy = self.busy_limit(),
                 Step::Later => {

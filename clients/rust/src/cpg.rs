@@ -18,7 +18,7 @@ use ipc::{
 
 use crate::{
     Error, Guarantee,
-    dialogue::{Ask, Protocol, done},
+    dialogue::{Answer, Ask, Protocol, done},
     service::{calls, clients},
 };
 use dialogues::{Fragments, Iterate};
@@ -221,14 +221,11 @@ impl Protocol for Cpg {
     type Event = Event;
     type DecoderState = Reassembly;
 
-    fn decode_reply(
-        request: &Self::Request,
-        bytes: Bytes,
-    ) -> Result<Result<Self::Reply, CsError>, MessageError> {
+    fn decode_reply(request: &Request, bytes: Bytes) -> Result<Answer<Self::Reply>, MessageError> {
         Ok(match message::Reply::decode(request, bytes)? {
-            message::Reply::Cpg(reply) => Ok(reply),
-            message::Reply::Refused(code) => Err(code),
-            _ => Err(CsError::Library),
+            message::Reply::Cpg(reply) => Some(Ok(reply)),
+            message::Reply::Refused(code) => Some(Err(code)),
+            _ => None,
         })
     }
 

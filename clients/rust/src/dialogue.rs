@@ -21,11 +21,11 @@ pub(crate) trait Protocol: Send + Sync + 'static {
     type DecoderState: std::fmt::Debug + Default + Send;
 
     /// Decodes a reply. The inner error is the code of a general refusal, which is not a reply of
-    /// the service itself.
+    /// the service itself. `None`: it is a reply of another service.
     fn decode_reply(
         request: &Self::Request,
         bytes: Bytes,
-    ) -> Result<Result<Self::Reply, CsError>, MessageError>;
+    ) -> Result<Answer<Self::Reply>, MessageError>;
 
     /// Decodes an event. `None`: it is a part of a message that is not complete yet.
     fn decode_event(

@@ -118,14 +118,11 @@ impl Protocol for Evs {
     type Event = Event;
     type DecoderState = ();
 
-    fn decode_reply(
-        request: &Request,
-        bytes: Bytes,
-    ) -> Result<Result<Reply, CsError>, MessageError> {
+    fn decode_reply(request: &Request, bytes: Bytes) -> Result<Answer<Reply>, MessageError> {
         Ok(match message::Reply::decode_evs(request, bytes)? {
-            message::Reply::Evs(reply) => Ok(reply),
-            message::Reply::Refused(code) => Err(code),
-            _ => Err(CsError::Library),
+            message::Reply::Evs(reply) => Some(Ok(reply)),
+            message::Reply::Refused(code) => Some(Err(code)),
+            _ => None,
         })
     }
 

@@ -16,7 +16,7 @@ use ipc::message::{
 
 use crate::{
     Error,
-    dialogue::{Ask, Dialogue, Protocol, Step, done, step},
+    dialogue::{Answer, Ask, Dialogue, Protocol, Step, done, step},
     service::{calls, clients},
 };
 
@@ -98,14 +98,11 @@ impl Protocol for Quorum {
     type Event = Event;
     type DecoderState = ();
 
-    fn decode_reply(
-        request: &Request,
-        bytes: Bytes,
-    ) -> Result<Result<Reply, CsError>, MessageError> {
+    fn decode_reply(request: &Request, bytes: Bytes) -> Result<Answer<Reply>, MessageError> {
         Ok(match message::Reply::decode_quorum(request, bytes)? {
-            message::Reply::Quorum(reply) => Ok(reply),
-            message::Reply::Refused(code) => Err(code),
-            _ => Err(CsError::Library),
+            message::Reply::Quorum(reply) => Some(Ok(reply)),
+            message::Reply::Refused(code) => Some(Err(code)),
+            _ => None,
         })
     }
 

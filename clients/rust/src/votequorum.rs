@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use ipc::message::{
-    self, CsError, MessageError, Service,
+    self, MessageError, Service,
     votequorum::{Reply, Request},
 };
 
@@ -138,14 +138,11 @@ impl Protocol for Votequorum {
     type Event = Event;
     type DecoderState = ();
 
-    fn decode_reply(
-        request: &Request,
-        bytes: Bytes,
-    ) -> Result<Result<Reply, CsError>, MessageError> {
+    fn decode_reply(request: &Request, bytes: Bytes) -> Result<Answer<Reply>, MessageError> {
         Ok(match message::Reply::decode_votequorum(request, bytes)? {
-            message::Reply::Votequorum(reply) => Ok(reply),
-            message::Reply::Refused(code) => Err(code),
-            _ => Err(CsError::Library),
+            message::Reply::Votequorum(reply) => Some(Ok(reply)),
+            message::Reply::Refused(code) => Some(Err(code)),
+            _ => None,
         })
     }
 
