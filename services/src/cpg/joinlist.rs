@@ -20,6 +20,7 @@ use super::{
     group::{Group, Groups},
     process::ProcessId,
 };
+use crate::node::codec::take;
 
 /// Largest part in bytes.
 pub(super) const PART_BYTES_MAX: usize = 16 * 1024;
@@ -79,25 +80,16 @@ pub(super) struct Staging {
 }
 
 /// Why a part of a report is malformed.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+#[derive(Debug, Eq, PartialEq, thiserror::Error)]
 pub(super) enum JoinlistError {
-    #[error("record needs {need} bytes, {have} left")]
-    Truncated { need: usize, have: usize },
+    #[error("record needs {} bytes, {} left", .0.requested, .0.available)]
+    Truncated(#[from] TryGetError),
     #[error("group name has {0} bytes, more than {max}", max = GroupName::BYTES_MAX)]
     NameTooLong(u8),
     #[error("record lists no process")]
     Empty,
     #[error("node reports more than {max} memberships", max = Groups::NODE_MEMBERSHIPS_MAX)]
     TooMany,
-}
-
-impl From<TryGetError> for JoinlistError {
-    fn from(error: TryGetError) -> Self {
-        Self::Truncated {
-            need: error.requested,
-            have: error.available,
-        }
-    }
 }
 
 impl Staging {
@@ -147,11 +139,9 @@ impl Staging {
             if usize::from(len) > GroupName::BYTES_MAX {
                 return Err(JoinlistError::NameTooLong(len));
             }
-            let (name, after) = split(rest, usize::from(len))?;
-            rest = after;
+            let name = take(&mut rest, usize::from(len))?;
             let pids = usize::from(rest.try_get_u16()?);
-            let (mut pids, after) = split(rest, pids * size_of::<u32>())?;
-            rest = after;
+            let mut pids = take(&mut rest, pids * size_of::<u32>())?;
             if pids.is_empty() {
                 return Err(JoinlistError::Empty);
             }
@@ -166,13 +156,6 @@ impl Staging {
         }
         Ok(())
     }
-}
-
-fn split(bytes: &[u8], len: usize) -> Result<(&[u8], &[u8]), JoinlistError> {
-    bytes.split_at_checked(len).ok_or(JoinlistError::Truncated {
-        need: len,
-        have: bytes.len(),
-    })
 }
 
 #[cfg(test)]
@@ -265,7 +248,10 @@ mod tests {
         assert_eq!(staging.add(node(2), good), Ok(()));
         assert_eq!(
             staging.add(node(1), b"\x01g\0\x02\0\0\0\x01"),
-            Err(JoinlistError::Truncated { need: 8, have: 4 })
+            Err(JoinlistError::Truncated(TryGetError {
+                requested: 8,
+                available: 4
+            }))
         );
         assert_eq!(staging.add(node(1), good), Ok(()));
         assert_eq!(

@@ -22,7 +22,7 @@ use ipc::message::{
     cpg::{Fragment, GroupName},
 };
 
-use crate::node::outbox::Topic;
+use crate::node::{codec::take, outbox::Topic};
 
 /// What an ordered message reports about one process of the sending node.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -56,23 +56,14 @@ pub(super) struct CpgMessage<'a> {
 }
 
 /// Why a message was dropped. The groups are unchanged.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+#[derive(Debug, Eq, PartialEq, thiserror::Error)]
 pub(super) enum MessageError {
-    #[error("message needs {need} bytes, {have} left")]
-    Truncated { need: usize, have: usize },
+    #[error("message needs {} bytes, {} left", .0.requested, .0.available)]
+    Truncated(#[from] TryGetError),
     #[error("unknown message kind {0}")]
     UnknownKind(u8),
     #[error("group name has {0} bytes, more than {max}", max = GroupName::BYTES_MAX)]
     NameTooLong(u8),
-}
-
-impl From<TryGetError> for MessageError {
-    fn from(error: TryGetError) -> Self {
-        Self::Truncated {
-            need: error.requested,
-            have: error.available,
-        }
-    }
 }
 
 /// Largest head in bytes: the fixed fields, the longest name, and a client number.
@@ -88,12 +79,7 @@ pub(super) fn decode(message: &Bytes) -> Result<CpgMessage<'_>, MessageError> {
     if usize::from(len) > GroupName::BYTES_MAX {
         return Err(MessageError::NameTooLong(len));
     }
-    let Some((group, rest)) = rest.split_at_checked(usize::from(len)) else {
-        return Err(MessageError::Truncated {
-            need: usize::from(len),
-            have: rest.len(),
-        });
-    };
+    let group = take(&mut rest, usize::from(len))?;
     let content = match kind {
         KIND_JOIN => CpgContent::Join(decode_client(rest)?),
         KIND_LEAVE => CpgContent::Leave(decode_client(rest)?),
@@ -181,18 +167,11 @@ impl CpgContent {
             Self::Leave(_) => KIND_LEAVE,
             Self::Down(_) => KIND_DOWN,
             Self::Message(_) => KIND_MESSAGE,
-            Self::Fragment {
-                kind: Fragment::First,
-                ..
-            } => KIND_FIRST,
-            Self::Fragment {
-                kind: Fragment::Continued,
-                ..
-            } => KIND_CONTINUED,
-            Self::Fragment {
-                kind: Fragment::Last,
-                ..
-            } => KIND_LAST,
+            Self::Fragment { kind, .. } => match kind {
+                Fragment::First => KIND_FIRST,
+                Fragment::Continued => KIND_CONTINUED,
+                Fragment::Last => KIND_LAST,
+            },
         }
     }
 }

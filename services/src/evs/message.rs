@@ -14,30 +14,21 @@ use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use ipc::message::evs::Group;
 
 use super::subscriptions::Subscriptions;
-use crate::node::outbox::Topic;
+use crate::node::{codec::take, outbox::Topic};
 
 /// Bytes before the groups' keys.
 pub(super) const HEAD_BYTES: usize = 4;
 const KIND_MESSAGE: u8 = 1;
 
 /// Why a message was dropped. No client receives any part of it.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+#[derive(Debug, Eq, PartialEq, thiserror::Error)]
 pub(super) enum MessageError {
-    #[error("message needs {need} bytes, {have} left")]
-    Truncated { need: usize, have: usize },
+    #[error("message needs {} bytes, {} left", .0.requested, .0.available)]
+    Truncated(#[from] TryGetError),
     #[error("unknown message kind {0}")]
     UnknownKind(u8),
     #[error("message names {0} groups, more than {max}", max = Subscriptions::ENTRIES_MAX)]
     TooManyGroups(u16),
-}
-
-impl From<TryGetError> for MessageError {
-    fn from(error: TryGetError) -> Self {
-        Self::Truncated {
-            need: error.requested,
-            have: error.available,
-        }
-    }
 }
 
 /// Encodes everything before the payload.
@@ -64,14 +55,8 @@ pub(super) fn decode(message: &Bytes) -> Result<(&[[u8; Group::BYTES]], Bytes), 
     if usize::from(count) > Subscriptions::ENTRIES_MAX {
         return Err(MessageError::TooManyGroups(count));
     }
-    let need = usize::from(count) * Group::BYTES;
-    let Some((keys, payload)) = rest.split_at_checked(need) else {
-        return Err(MessageError::Truncated {
-            need,
-            have: rest.len(),
-        });
-    };
-    Ok((keys.as_chunks().0, message.slice_ref(payload)))
+    let keys = take(&mut rest, usize::from(count) * Group::BYTES)?;
+    Ok((keys.as_chunks().0, message.slice_ref(rest)))
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@
 //!
 //! A count in a message is not trusted: postcard allocates only for as many bytes as are left.
 
-use bytes::Bytes;
+use bytes::{Bytes, TryGetError};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::DeserializeOwned};
 
 use crate::text::cut;
@@ -23,6 +23,15 @@ pub(crate) fn encode(first: u8, message: &impl Serialize) -> Bytes {
 /// Skips the first byte, on which the caller has dispatched.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     postcard::from_bytes(bytes.get(1..).unwrap_or_default())
+}
+
+/// Takes `len` bytes from the front of `rest`, for the messages that are decoded by hand.
+pub(crate) fn take<'a>(rest: &mut &'a [u8], len: usize) -> Result<&'a [u8], TryGetError> {
+    let error = TryGetError {
+        requested: len,
+        available: rest.len(),
+    };
+    rest.split_off(..len).ok_or(error)
 }
 
 /// For `#[serde(with)]`: [`Bytes`] as a length and the content.

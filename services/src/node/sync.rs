@@ -530,20 +530,14 @@ fn encode_head(ring: &RingId, kind: u8, count: u32) -> BytesMut {
 }
 
 /// Why a message of the barrier was dropped.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+#[derive(Debug, Eq, PartialEq, thiserror::Error)]
 enum SyncMessageError {
     #[error("message is truncated")]
-    Truncated,
+    Truncated(#[from] TryGetError),
     #[error("unknown message kind {0}")]
     UnknownKind(u8),
     #[error("invalid ring representative: node id 0")]
     NoRepresentative,
-}
-
-impl From<TryGetError> for SyncMessageError {
-    fn from(_: TryGetError) -> Self {
-        Self::Truncated
-    }
 }
 
 fn decode(message: &Bytes) -> Result<(RingId, SyncMessage), SyncMessageError> {
