@@ -59,6 +59,7 @@ use self::{
 };
 use crate::{
     dlm::DlmUse,
+    event::client_ring,
     node::{
         effect::DisconnectCause,
         outbox::{OrderedMessage, Outbox, RingNeed},
@@ -174,13 +175,7 @@ impl Cpg {
             group.unlisten(client);
         }
         if connection.state.sender().is_some() {
-            self.send(
-                membership,
-                Guarantee::Agreed,
-                None,
-                CpgContent::Down(client),
-                out,
-            );
+            self.send_control(membership, CpgContent::Down(client), out);
         }
     }
 
@@ -334,10 +329,7 @@ impl Cpg {
 
         let nodes = completion.members.iter().map(|member| member.node.get());
         let ring = SyncedRing {
-            id: RingId {
-                nodeid: completion.ring.rep.get(),
-                seq: completion.ring.seq.0,
-            },
+            id: client_ring(&completion.ring),
             members: nodes.take(EVENT_LIST_MAX).collect(),
         };
         let before = std::mem::replace(&mut self.ring, ring);
@@ -477,13 +469,7 @@ impl Cpg {
         let membership = Membership { group, pid, flags };
         connection.state = JoinState::JoinStarted(membership);
         connection.upload = None;
-        self.send(
-            &membership,
-            Guarantee::Agreed,
-            None,
-            CpgContent::Join(client),
-            out,
-        );
+        self.send_control(&membership, CpgContent::Join(client), out);
         CsError::Ok
     }
 
@@ -498,13 +484,7 @@ impl Cpg {
             JoinState::JoinStarted(membership) | JoinState::Joined(membership) => {
                 connection.state = JoinState::LeaveStarted(membership);
                 connection.upload = None;
-                self.send(
-                    &membership,
-                    Guarantee::Agreed,
-                    None,
-                    CpgContent::Leave(client),
-                    out,
-                );
+                self.send_control(&membership, CpgContent::Leave(client), out);
                 CsError::Ok
             }
         }
@@ -620,11 +600,11 @@ impl Cpg {
             .connections
             .get_mut(&client)
             .ok_or(CsError::BadHandle)?;
-        if connection.iterations.open(handle, iteration) {
-            Ok(handle)
-        } else {
-            Err(CsError::NoResources)
+        if connection.iterations.len() >= ITERATIONS_MAX {
+            return Err(CsError::NoResources);
         }
+        connection.iterations.insert(handle, iteration);
+        Ok(handle)
     }
 
     fn iteration_next(
@@ -636,7 +616,10 @@ impl Cpg {
             .connections
             .get_mut(&client)
             .ok_or(CsError::BadHandle)?;
-        let iteration = connection.iterations.find(handle).ok_or(CsError::Library)?;
+        let iteration = connection
+            .iterations
+            .get_mut(&handle)
+            .ok_or(CsError::Library)?;
         iteration.next().ok_or(CsError::NoSections)
     }
 
@@ -644,7 +627,7 @@ impl Cpg {
         let closed = self
             .connections
             .get_mut(&client)
-            .is_some_and(|c| c.iterations.close(handle));
+            .is_some_and(|c| c.iterations.remove(&handle).is_some());
         if closed {
             CsError::Ok
         } else {
@@ -676,6 +659,11 @@ impl Cpg {
             head,
             body,
         });
+    }
+
+    /// Sends a join or a leave.
+    fn send_control(&mut self, membership: &Membership, content: CpgContent, out: &mut Outbox) {
+        self.send(membership, Guarantee::Agreed, None, content, out);
     }
 }
 

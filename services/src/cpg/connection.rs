@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ipc::message::{ClientId, cpg::GroupName};
 
-use super::{iteration::Iterations, process::FragmentCheck};
+use super::{iteration::Iteration, process::FragmentCheck};
 use crate::node::rights::{Caller, Priority};
 
 /// One connection of a local client.
@@ -17,7 +17,8 @@ pub(super) struct Connection {
     pub(super) state: JoinState,
     /// Progress of a message that the client sends in fragments.
     pub(super) upload: Option<FragmentCheck>,
-    pub(super) iterations: Iterations,
+    /// The open iterations, by handle. They end with the connection.
+    pub(super) iterations: BTreeMap<u64, Iteration>,
 }
 
 /// All connections of local clients, ascending by client number.
@@ -55,7 +56,7 @@ impl Connection {
             caller,
             state: JoinState::Unjoined,
             upload: None,
-            iterations: Iterations::default(),
+            iterations: BTreeMap::new(),
         }
     }
 

@@ -1,45 +1,11 @@
 //! Iterations: a client reads a snapshot of the groups, one entry for each request.
 
-use std::collections::BTreeMap;
-
 use ipc::message::cpg::{Address, GroupName, IterationKind, Reason};
 
 use super::{group::Groups, process::ProcessId};
 
-/// The open iterations of one connection. They end with the connection.
-#[derive(Debug, Default)]
-pub(super) struct Iterations {
-    open: BTreeMap<u64, Iteration>,
-}
-
 /// Maximum number of iterations that one connection may have open.
 pub(super) const ITERATIONS_MAX: usize = 16;
-
-impl Iterations {
-    /// The number of open iterations.
-    pub(super) fn len(&self) -> usize {
-        self.open.len()
-    }
-
-    /// Stores an iteration under `handle`. `false`: the connection already has [`ITERATIONS_MAX`].
-    pub(super) fn open(&mut self, handle: u64, iteration: Iteration) -> bool {
-        if self.open.len() >= ITERATIONS_MAX {
-            return false;
-        }
-        self.open.insert(handle, iteration);
-        true
-    }
-
-    /// The iteration with this handle. `None`: the handle is not open on this connection.
-    pub(super) fn find(&mut self, handle: u64) -> Option<&mut Iteration> {
-        self.open.get_mut(&handle)
-    }
-
-    /// Ends an iteration. `false`: the handle is not open on this connection.
-    pub(super) fn close(&mut self, handle: u64) -> bool {
-        self.open.remove(&handle).is_some()
-    }
-}
 
 /// A snapshot of groups and the position of the next entry.
 #[derive(Debug)]
