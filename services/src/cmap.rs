@@ -60,7 +60,7 @@ pub(crate) struct Cmap {
     /// and there may be a thousand clients.
     counts_are_tracked: bool,
     /// Triggered actions that the node has not executed yet.
-    triggers: Vec<Trigger>,
+    triggers: VecDeque<Trigger>,
     /// Changes that clients were not notified of yet, in order.
     changes: VecDeque<(MapId, JournalEntry)>,
     refusals: Throttle<Instant>,
@@ -155,14 +155,8 @@ impl Cmap {
     /// The message that informs the other nodes of this node's configuration version after a
     /// reload.
     pub(crate) fn version_message(&self) -> OrderedMessage {
-        OrderedMessage {
-            class: Class::Control,
-            guarantee: Guarantee::Agreed,
-            origin: None,
-            process: None,
-            head: Members::message(&self.map),
-            body: Bytes::new(),
-        }
+        let head = Members::message(&self.map);
+        OrderedMessage::own(Class::Control, Guarantee::Agreed, head)
     }
 
     /// Handles a cmap message that the ring has delivered. `false`: the message was malformed and
@@ -282,11 +276,7 @@ impl Cmap {
 
     /// The next triggered action.
     pub(crate) fn next_trigger(&mut self) -> Option<Trigger> {
-        if self.triggers.is_empty() {
-            None
-        } else {
-            Some(self.triggers.remove(0))
-        }
+        self.triggers.pop_front()
     }
 
     /// Users and groups that may connect, in addition to root, with their rights.
@@ -382,7 +372,7 @@ impl Cmap {
                 if let Some(trigger) =
                     trigger::of(&record).filter(|trigger| !self.triggers.contains(trigger))
                 {
-                    self.triggers.push(trigger);
+                    self.triggers.push_back(trigger);
                 }
                 self.changes.push_back((id, record));
             }

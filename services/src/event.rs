@@ -10,7 +10,7 @@ mod reporter;
 
 pub use self::position::EventPosition;
 pub(crate) use self::{
-    causes::{selective_loss, stalled},
+    causes::{link_quality, selective_loss, stalled},
     lateness::DELAY_MIN,
     position::client_ring,
     reporter::{REFUSAL_MAX, Reporter},

@@ -28,7 +28,7 @@ mod subscriptions;
 
 use bytes::Bytes;
 use ipc::message::{
-    ClientId, CsError, Reply as AnyReply, RingId as ClientRingId,
+    ClientId, CsError, Reply as AnyReply,
     evs::{
         CALL_GROUPS_MAX, Configuration, ConfigurationKind, Event, Group, PAYLOAD_BYTES_MAX, Reply,
         Request,
@@ -41,9 +41,12 @@ use protocol::{
 use tracing::trace;
 
 use self::subscriptions::Subscriptions;
-use crate::node::{
-    effect::DisconnectCause,
-    outbox::{OrderedMessage, Outbox, RingNeed},
+use crate::{
+    event::client_ring,
+    node::{
+        effect::DisconnectCause,
+        outbox::{OrderedMessage, Outbox, RingNeed},
+    },
 };
 
 /// Largest ordered message in bytes: the largest payload with the largest number of groups. The
@@ -213,10 +216,7 @@ impl Evs {
         self.members = members.to_vec();
         let configuration = Configuration {
             kind,
-            ring: ClientRingId {
-                nodeid: ring.rep.get(),
-                seq: ring.seq.0,
-            },
+            ring: client_ring(&ring),
             members: without(members, &[]),
             left,
             joined,
@@ -255,15 +255,10 @@ fn multicast(
     }
     if !groups.is_empty() {
         let head = message::encode_head(&groups);
-        let class = Class::Client;
-        let origin = Some(client);
         out.send(OrderedMessage {
-            class,
-            guarantee,
-            origin,
-            process: None,
-            head,
+            origin: Some(client),
             body,
+            ..OrderedMessage::own(Class::Client, guarantee, head)
         });
     }
     CsError::Ok

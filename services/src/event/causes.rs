@@ -3,7 +3,7 @@
 use api::{NodeEvent, PeerLoss, RejectCause, Rejection, RingEnd, Workaround};
 use protocol::{
     NodeId,
-    links::{DatagramError, DownCause},
+    links::{DatagramError, DownCause, Quality},
     ring::GatherCause,
     wire::{Remedy, Seq, Way},
 };
@@ -17,6 +17,16 @@ pub(super) const fn peer_loss(cause: DownCause) -> PeerLoss {
         DownCause::BaseSizeLost => PeerLoss::BaseSizeLost,
         DownCause::Replaced => PeerLoss::Restarted,
         DownCause::Reconfigured => PeerLoss::Reconfigured,
+    }
+}
+
+/// The quality of a link, as clients see it.
+pub(crate) const fn link_quality(quality: Quality) -> api::Quality {
+    match quality {
+        Quality::Good => api::Quality::Good,
+        Quality::Doubtful => api::Quality::Doubtful,
+        Quality::Suspect => api::Quality::Suspect,
+        Quality::Poor => api::Quality::Poor,
     }
 }
 

@@ -13,7 +13,7 @@ use protocol::{
 };
 
 use super::Executive;
-use crate::event::{REFUSAL_MAX, Reporter, client_ring};
+use crate::event::{REFUSAL_MAX, Reporter, client_ring, link_quality};
 
 /// `outside`: what the node needs before it looks for a ring.
 pub(super) fn of(
@@ -148,12 +148,7 @@ fn link(now: Instant, status: &LinkStatus) -> Link {
         is_lossy: status.is_lossy,
         refused_ms_ago: status.refused.map(ago),
         icmp_error: None,
-        quality: match status.quality {
-            Quality::Good => api::Quality::Good,
-            Quality::Doubtful => api::Quality::Doubtful,
-            Quality::Suspect => api::Quality::Suspect,
-            Quality::Poor => api::Quality::Poor,
-        },
+        quality: link_quality(status.quality),
         lost_from_percent: status.lost_from_percent,
         lost_to_percent: status.lost_to_percent,
         rtt_us: status.srtt.map(microseconds),

@@ -575,12 +575,8 @@ pub(crate) fn part_of(message: &[u8]) -> Option<Service> {
 
 fn ordered(head: Bytes, body: Bytes) -> OrderedMessage {
     OrderedMessage {
-        class: Class::Sync,
-        guarantee: Guarantee::Agreed,
-        origin: None,
-        process: None,
-        head,
         body,
+        ..OrderedMessage::own(Class::Sync, Guarantee::Agreed, head)
     }
 }
 

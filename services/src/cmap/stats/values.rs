@@ -8,12 +8,12 @@ use ipc::message::{
 };
 use protocol::{
     Instant, NodeId,
-    links::{LinkAddress, LinkId, LinkStatus, Links, Quality},
+    links::{LinkAddress, LinkId, LinkStatus, Links},
     ring::Ring,
 };
 
 use super::super::well_known;
-use crate::node::counters::ExecutiveStats;
+use crate::{event::link_quality, node::counters::ExecutiveStats};
 
 /// The sources of a node's statistics.
 #[derive(Clone, Copy, Debug)]
@@ -250,13 +250,7 @@ impl StatsSnapshot {
     /// Adds what corosync has no keys for: the quality of the link to a peer, whether frames take
     /// it, and for how long it has been connected or not.
     fn quality(&mut self, prefix: &str, now: Instant, link: &LinkStatus) {
-        let quality = match link.quality {
-            Quality::Good => "good",
-            Quality::Doubtful => "doubtful",
-            Quality::Suspect => "suspect",
-            Quality::Poor => "poor",
-        };
-        self.value(prefix, "quality", quality);
+        self.value(prefix, "quality", link_quality(link.quality).name());
         self.value(prefix, "in_use", u8::from(link.is_in_use));
         self.value(prefix, "rx_lost_percent", link.lost_from_percent);
         self.value(prefix, "tx_lost_percent", link.lost_to_percent);
@@ -309,24 +303,20 @@ impl StatsSnapshot {
     }
 
     fn value(&mut self, prefix: &str, name: &str, value: impl Into<Value>) {
-        self.0.insert(
-            well_known::built(format!("{prefix}.{name}")),
-            Stat::Value(value.into()),
-        );
+        self.insert(prefix, name, Stat::Value(value.into()));
     }
 
     fn count(&mut self, prefix: &str, name: &str, count: u64) {
-        self.0.insert(
-            well_known::built(format!("{prefix}.{name}")),
-            Stat::Count(count),
-        );
+        self.insert(prefix, name, Stat::Count(count));
     }
 
     fn count32(&mut self, prefix: &str, name: &str, count: u32) {
-        self.0.insert(
-            well_known::built(format!("{prefix}.{name}")),
-            Stat::Count32(count),
-        );
+        self.insert(prefix, name, Stat::Count32(count));
+    }
+
+    fn insert(&mut self, prefix: &str, name: &str, stat: Stat) {
+        let key = well_known::built(format!("{prefix}.{name}"));
+        self.0.insert(key, stat);
     }
 }
 
