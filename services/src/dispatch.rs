@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use api::{Command, Error, ErrorKind, NodeState, View, Wait};
 use ipc::message::{
-    ClientId, CsError, Reply, Request, ServerStats, Service,
+    ClientId, CsError, Reply, Request, Service,
     cfg::Request as CfgRequest,
     cmap::{Key, Value},
 };
@@ -565,25 +565,6 @@ impl Services {
             }
             self.cmap.publish(out);
         }
-    }
-
-    /// Whether a client needs statistics that only the daemon has.
-    pub(crate) fn wants_host_stats(&self, now: Instant) -> bool {
-        self.cmap.wants_host_stats(now)
-    }
-
-    /// Submits the daemon's statistics: the time since 1970, and the counters of its server.
-    pub(crate) fn handle_host_stats(
-        &mut self,
-        now: Instant,
-        unix_time: Duration,
-        server: ServerStats,
-        out: &mut Outbox,
-    ) {
-        if self.cmap.wants_host_stats(now) {
-            self.cmap.handle_host_stats(now, unix_time, server);
-        }
-        self.publish(out);
     }
 
     /// This node's file has these votes now, although the rest of it applies later.

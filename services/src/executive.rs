@@ -584,7 +584,7 @@ impl Executive {
     /// Whether a client needs statistics that only the daemon has: see
     /// [`handle_host_stats`](Self::handle_host_stats).
     pub fn wants_host_stats(&self, now: Instant) -> bool {
-        self.services.wants_host_stats(now)
+        self.services.cmap.wants_host_stats(now)
     }
 
     /// Submits the daemon's statistics: the time since 1970, and the counters of its server and
@@ -597,8 +597,10 @@ impl Executive {
         sockets: SocketStats,
     ) {
         self.sockets = sockets;
-        self.services
-            .handle_host_stats(now, unix_time, server, &mut self.out);
+        if self.wants_host_stats(now) {
+            self.services.cmap.handle_host_stats(now, unix_time, server);
+        }
+        self.services.publish(&mut self.out);
         self.run_actions(now);
     }
 
