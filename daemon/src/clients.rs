@@ -1,14 +1,11 @@
 //! The IPC server: passes clients' requests to the node, and the node's replies and events to
 //! clients.
 
-use std::{
-    os::fd::{AsFd, BorrowedFd},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use config::{IpcSettings, IpcTransport};
 use ipc::{
-    message::{ClientId, Event, ProcessName, Reply, ServerStats, Service},
+    message::{ClientId, Event, Reply, Service},
     server::{
         AccessRules, BindError, Credentials, Input, Limits, Server, ServerSettings, Transport,
     },
@@ -105,6 +102,11 @@ impl Clients {
         })
     }
 
+    /// The server, for queries. Whatever sends goes through this type, which knows when to flush.
+    pub(crate) fn server(&self) -> &Server {
+        &self.server
+    }
+
     /// Accepts new connections, or refuses them with `CS_ERR_TRY_AGAIN`.
     pub(crate) fn accept(&mut self, accepting: bool) {
         self.server.set_accepting(accepting);
@@ -135,11 +137,6 @@ impl Clients {
         self.server.is_behind()
     }
 
-    /// Whether events are deferred to the next turn.
-    pub(crate) fn is_behind(&self) -> bool {
-        self.server.is_behind()
-    }
-
     /// Whether requests caused these events. If so, further requests must wait, or the backlog
     /// could grow without bound.
     pub(crate) fn is_behind_with_requests(&self) -> bool {
@@ -157,26 +154,6 @@ impl Clients {
     pub(crate) fn is_turn_full(&mut self) -> bool {
         self.turn.leaves_events = self.turn.events > 0 && self.server.is_behind();
         self.turn.leaves_events || self.turn.is_full(Instant::now)
-    }
-
-    /// Statistics of the client connections.
-    pub(crate) fn figures(&self) -> ServerStats {
-        self.server.stats()
-    }
-
-    /// The credentials of a client, and the name of its process.
-    pub(crate) fn process(&self, client: ClientId) -> Option<(Credentials, &ProcessName)> {
-        self.server.process(client)
-    }
-
-    /// Whether the client has unread events, according to its own read index.
-    pub(crate) fn has_unread_events(&self, client: ClientId) -> bool {
-        self.server.has_unread_events(client)
-    }
-
-    /// See [`Server::is_far_behind`].
-    pub(crate) fn is_far_behind(&self, client: ClientId) -> bool {
-        self.server.is_far_behind(client)
     }
 
     /// Queues the reply to a request.
@@ -221,13 +198,6 @@ impl Clients {
     }
 }
 
-impl AsFd for Clients {
-    /// Readable while there are requests, or other work for [`Clients::poll`].
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.server.as_fd()
-    }
-}
-
 /// Logs a request that the client's user is not permitted to make.
 pub(crate) fn log_denial(denial: Denial, clients: &Clients) {
     let Denial {
@@ -239,7 +209,7 @@ pub(crate) fn log_denial(denial: Denial, clients: &Clients) {
         suppressed,
     } = denial;
     let name = client
-        .and_then(|client| clients.process(client))
+        .and_then(|client| clients.server.process(client))
         .map_or("", |(_, name)| name.as_str());
     if needs == Right::Own {
         warn!(

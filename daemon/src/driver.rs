@@ -137,7 +137,7 @@ impl<'a> Driver<'a> {
         let Handles {
             clients, network, ..
         } = &mut self.executor.io;
-        let clients = (!self.intake.readiness.is_paused()).then(|| clients.as_fd());
+        let clients = (!self.intake.readiness.is_paused()).then(|| clients.server().as_fd());
         wait::wait(
             self.signals.as_fd(),
             self.wakeup.as_fd(),
@@ -218,8 +218,9 @@ impl<'a> Driver<'a> {
             clients, network, ..
         } = &mut self.executor.io;
         clients.flush();
-        let has_more =
-            requests == Pending::More || clients.is_behind() || network.endpoint.has_reports();
+        let has_more = requests == Pending::More
+            || clients.server().is_behind()
+            || network.endpoint.has_reports();
         if has_more { Pending::More } else { datagrams }
     }
 

@@ -122,7 +122,7 @@ impl<'a> Executor<'a> {
             Effect::Disconnect { client, cause } => {
                 debug!(client = client.0, %cause, "disconnecting client");
                 if cause.is_fault()
-                    && let Some((credentials, name)) = self.io.clients.process(client)
+                    && let Some((credentials, name)) = self.io.clients.server().process(client)
                 {
                     self.io.observer.note_cut_off(credentials, name, &cause);
                 }
@@ -266,7 +266,7 @@ impl<'a> Executor<'a> {
             self.node.handle_host_stats(
                 now,
                 clock::unix_time(),
-                self.io.clients.figures(),
+                self.io.clients.server().stats(),
                 self.io.network.figures(),
             );
         }
@@ -380,7 +380,7 @@ impl<'a> Executor<'a> {
             &mut state,
             io.reload.running(),
             &io.network.figures(),
-            io.clients.figures(),
+            io.clients.server().stats(),
         );
         io.observer.describe(&mut state);
         io.network.describe(now, &mut state);

@@ -25,7 +25,7 @@ impl Intake {
     pub(super) fn take_requests(&mut self, now: Instant, executor: &mut Executor<'_>) -> Pending {
         // The requests that were read earlier may include multicasts. The server reads no new ones
         // meanwhile.
-        let may_multicast = !self.inputs.is_empty() && executor.io.clients.is_behind();
+        let may_multicast = !self.inputs.is_empty() && executor.io.clients.server().is_behind();
         if may_multicast || executor.io.clients.is_behind_with_requests() {
             return Pending::More;
         }
@@ -89,7 +89,7 @@ impl Intake {
 fn detect_stream(now: Instant, inputs: &[Input], executor: &mut Executor<'_>) {
     if let [input @ Input::Request { client, .. }] = inputs
         && is_multicast(input)
-        && executor.io.clients.has_unread_events(*client)
+        && executor.io.clients.server().has_unread_events(*client)
     {
         executor.node.expect_multicasts(now);
     }
@@ -100,7 +100,7 @@ fn is_far_behind(input: &Input, was_behind: bool, executor: &Executor<'_>) -> bo
     let Input::Request { client, .. } = *input else {
         return false;
     };
-    let clients = &executor.io.clients;
+    let clients = executor.io.clients.server();
     is_multicast(input)
         && (clients.is_far_behind(client) || was_behind && clients.has_unread_events(client))
 }
