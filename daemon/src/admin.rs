@@ -21,7 +21,7 @@ mod tests;
 use std::{
     collections::BTreeMap,
     io,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     task::{Context, Poll},
     time::Duration,
 };
@@ -41,7 +41,10 @@ use tokio::{
 
 pub(crate) use self::host::Host;
 use self::routes::Routes;
-use crate::observe::{EventCounts, HistoryWriter};
+use crate::{
+    observe::{EventCounts, HistoryWriter},
+    worker::lock,
+};
 
 /// A request of a task to the loop. The reply is dropped if the task has ended.
 #[derive(Debug)]
@@ -158,10 +161,7 @@ impl Admin {
 
     /// Sets which users may connect.
     pub(crate) fn authorise(&self, access: &Access) {
-        self.access
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone_from(access);
+        lock(&self.access).clone_from(access);
     }
 
     /// The next request of a task.

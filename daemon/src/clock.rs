@@ -65,10 +65,17 @@ impl Clock {
 const CLOCK_SOURCES: &str = "/sys/devices/system/clocksource/clocksource0/available_clocksource";
 
 fn boot_time() -> Instant {
-    let time = clock_gettime(ClockId::Boottime);
-    let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
-    let nanos = u64::try_from(time.tv_nsec).unwrap_or(0);
-    Instant::from_nanos(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))
+    Instant::ZERO + uptime()
+}
+
+/// The time since boot, including suspend.
+pub(crate) fn uptime() -> Duration {
+    read(ClockId::Boottime)
+}
+
+/// Reads one of the kernel's clocks.
+pub(crate) fn read(clock: ClockId) -> Duration {
+    clock_gettime(clock).try_into().unwrap_or_default()
 }
 
 /// Wall-clock time since the Unix epoch. For display only, because the wall clock can be set.

@@ -28,7 +28,8 @@ pub(crate) fn of(config: &Config) -> Vec<(Key, Value)> {
         .collect()
 }
 
-fn typed(value: &TypedValue) -> Value {
+/// The value as cmap has it.
+pub(crate) fn typed(value: &TypedValue) -> Value {
     match value {
         TypedValue::U8(value) => (*value).into(),
         TypedValue::U16(value) => (*value).into(),

@@ -23,10 +23,10 @@ use services::event::EventPosition;
 use throttle::Throttle;
 use tokio::sync::mpsc;
 
-use self::{history_files::HistoryFiles, history_writer::News, time_of_day::uptime};
+use self::{history_files::HistoryFiles, history_writer::News};
 pub(crate) use self::{history_files::Since, history_writer::HistoryWriter};
 use crate::{
-    clock::unix_ms,
+    clock::{unix_ms, uptime},
     exit::Exit,
     log::{EventContext, log_event_in, node_names},
 };

@@ -14,7 +14,7 @@ use protocol::Instant;
 use crate::net::Pending;
 
 /// Whether the loop waits for requests, and whether it polls for them in its next turn.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Readiness {
     /// There may be requests that the descriptor does not show.
     has_more: bool,
@@ -23,17 +23,6 @@ pub(crate) struct Readiness {
     is_paused: bool,
     /// Not even a datagram is a reason to poll before that time.
     is_resting: bool,
-}
-
-impl Default for Readiness {
-    fn default() -> Self {
-        Self {
-            has_more: false,
-            can_wait_until: Instant::ZERO,
-            is_paused: false,
-            is_resting: false,
-        }
-    }
 }
 
 impl Readiness {

@@ -3,10 +3,10 @@
 use std::{collections::BTreeMap, path::Path, time::Instant};
 
 use api::{Disk, Files, LocalClient, NodeState, Socket, milliseconds};
-use config::{Config, TypedValue};
+use config::Config;
 use ipc::message::ServerStats;
 use protocol::crypto::Fingerprint;
-use rustix::time::{ClockId, clock_gettime};
+use rustix::time::ClockId;
 use services::{
     executive::{Checked, SocketStats},
     text::cut,
@@ -14,7 +14,8 @@ use services::{
 use tokio::sync::oneshot;
 
 use crate::{
-    clock::unix_ms,
+    clock::{self, unix_ms},
+    cmap_keys,
     reload::{self, Reload},
     state_dir::{StateDir, Store},
     sys, systemd,
@@ -71,11 +72,7 @@ impl Host {
         state.host = api::Host {
             time_ms: unix_ms(),
             started_ms: self.started_ms,
-            cpu_ms: milliseconds(
-                clock_gettime(ClockId::ProcessCPUTime)
-                    .try_into()
-                    .unwrap_or_default(),
-            ),
+            cpu_ms: milliseconds(clock::read(ClockId::ProcessCPUTime)),
             is_real_time: running.system.sched_rr.then(sys::is_real_time),
             is_memory_locked: Some(self.is_memory_locked),
             sockets: sockets.links.iter().map(socket).collect(),
@@ -220,16 +217,9 @@ fn shared_keys(config: &Config) -> BTreeMap<String, String> {
         }
         _ => false,
     };
-    let text = |value: &TypedValue| match value {
-        TypedValue::U8(number) => number.to_string(),
-        TypedValue::U16(number) => number.to_string(),
-        TypedValue::I32(number) => number.to_string(),
-        TypedValue::U32(number) => number.to_string(),
-        TypedValue::U64(number) => number.to_string(),
-        TypedValue::String(text) => text.clone(),
-    };
     let entries = config.cmap_entries().filter(|(name, _)| is_shared(name));
-    let entries = entries.map(|(name, value)| (name.to_owned(), text(value)));
+    let entries =
+        entries.map(|(name, value)| (name.to_owned(), cmap_keys::typed(value).to_string()));
     entries
         .filter(|(name, value)| name.len() + value.len() <= LINE_BYTES_MAX)
         .take(KEYS_MAX)

@@ -16,7 +16,7 @@ use std::{
         unix::net::{SocketAddr as UnixAddress, UnixListener as StdUnixListener},
     },
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     task::{Context, Poll, ready},
     thread,
     time::Duration,
@@ -51,7 +51,10 @@ use super::{
     routes::Routes,
     streams::{Lines, StreamSlot},
 };
-use crate::net::{Connections, CpuBudget};
+use crate::{
+    net::{Connections, CpuBudget},
+    worker::lock,
+};
 
 /// A client must send the head of its request within this time, and then the body.
 const REQUEST_MAX: Duration = Duration::from_secs(2);
@@ -198,10 +201,7 @@ fn identify(stream: &UnixStream, access: &Mutex<Access>) -> Option<Caller> {
         uid: peer.uid(),
         gid: peer.gid(),
     };
-    let right = access
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .right_of(process, geteuid().as_raw())?;
+    let right = lock(access).right_of(process, geteuid().as_raw())?;
     Some(Caller { process, right })
 }
 

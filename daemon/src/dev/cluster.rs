@@ -11,10 +11,10 @@ use std::{
     collections::BTreeMap,
     env,
     fs::{self, File},
-    io::{self, Write},
+    io,
     net::{Ipv4Addr, SocketAddr, UdpSocket},
     os::unix::{
-        fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
+        fs::{DirBuilderExt, MetadataExt},
         process::CommandExt,
     },
     path::{Path, PathBuf},
@@ -23,7 +23,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use config::arbiters;
+use config::{arbiters, durable};
 use protocol::arbiter::ArbiterSecret;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
@@ -220,14 +220,13 @@ impl LocalCluster {
                 .mode(0o700)
                 .create(self.directory_of(node))?;
             let key_file = self.directory_of(node).join("authkey");
-            write_private(&key_file, &key)?;
+            durable::create(&key_file, &key, 0o600)?;
             if matches!(tie, TieRule::Arbiter) {
-                write_private(&arbiters::secret_file(&key_file, arbiter_id), &secret.0)?;
+                let file = arbiters::secret_file(&key_file, arbiter_id);
+                durable::create(&file, &secret.0, 0o600)?;
             }
-            write_private(
-                &self.config_file(node),
-                self.configuration(node, &quorum).as_bytes(),
-            )?;
+            let text = self.configuration(node, &quorum);
+            durable::create(&self.config_file(node), text.as_bytes(), 0o600)?;
         }
         Ok(())
     }
@@ -302,15 +301,6 @@ fn remove_abandoned() {
             let _ = fs::remove_dir_all(entry.path());
         }
     }
-}
-
-fn write_private(file: &Path, bytes: &[u8]) -> io::Result<()> {
-    fs::OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(file)?
-        .write_all(bytes)
 }
 
 /// The name of a cluster's directory, before the process id.

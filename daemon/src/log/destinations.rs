@@ -18,7 +18,7 @@ use std::{
         },
     },
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
 };
 
 use config::{LogLevel, LoggingSettings};
@@ -39,7 +39,7 @@ use super::{
     threshold,
     writer::{Descriptors, Flush, Open, Writer},
 };
-use crate::worker::Worker;
+use crate::worker::{Worker, lock};
 
 /// The socket of the syslog daemon (syslog(3)).
 const SYSLOG_SOCKET: &str = "/dev/log";
@@ -110,7 +110,7 @@ impl Destinations {
     /// Changes the destinations and the line format, if the settings differ from the latest ones.
     pub(super) fn change(self: &Arc<Self>, settings: &LoggingSettings) {
         {
-            let mut state = self.state();
+            let mut state = lock(&self.state);
             if state.settings == *settings {
                 return;
             }
@@ -143,7 +143,7 @@ impl Destinations {
             failures,
         } = opened;
         {
-            let mut state = self.state();
+            let mut state = lock(&self.state);
             if state.settings != *settings {
                 // A later reload has changed them again.
                 return;
@@ -162,7 +162,7 @@ impl Destinations {
     /// be opened.
     pub(super) fn reopen(self: &Arc<Self>) {
         let settings = {
-            let state = self.state();
+            let state = lock(&self.state);
             if state.error.is_none() {
                 state.streams.iter().for_each(Flush::reopen);
                 return;
@@ -174,17 +174,13 @@ impl Destinations {
 
     /// Why a destination is not open.
     pub(super) fn error(&self) -> Option<String> {
-        self.state().error.clone()
+        lock(&self.state).error.clone()
     }
 
     /// Writes the lines that are still queued. Lines that follow may be lost.
     pub(super) fn close(&self) {
-        let streams = mem::take(&mut self.state().streams);
+        let streams = mem::take(&mut lock(&self.state).streams);
         drop(streams);
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

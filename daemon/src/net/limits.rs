@@ -5,9 +5,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rustix::time::{ClockId, clock_gettime};
+use rustix::time::ClockId;
 use throttle::Share;
 use tokio::{task::AbortHandle, time::sleep};
+
+use crate::clock;
 
 /// The open connections, oldest first. `K` is the user or the source address.
 pub(crate) struct Connections<K> {
@@ -78,9 +80,7 @@ impl CpuBudget {
 
 /// The CPU time that this thread has used.
 fn cpu_time() -> Duration {
-    clock_gettime(ClockId::ThreadCPUTime)
-        .try_into()
-        .unwrap_or_default()
+    clock::read(ClockId::ThreadCPUTime)
 }
 
 #[cfg(test)]

@@ -7,7 +7,6 @@ use std::{
         atomic::{AtomicU64, Ordering},
         mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel},
     },
-    thread,
     time::{Duration, Instant},
 };
 
@@ -17,9 +16,12 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{
     history_files::{EventLog, HistoryFiles, Since},
-    time_of_day::{TimeOfDay, uptime},
+    time_of_day::TimeOfDay,
 };
-use crate::{clock::unix_ms, sys};
+use crate::{
+    clock::{unix_ms, uptime},
+    worker::spawn_with_own_descriptors,
+};
 
 /// The handle to the thread. No method waits for the disk, except [`end`](Self::end).
 #[derive(Clone, Debug)]
@@ -75,7 +77,6 @@ impl HistoryWriter {
         tell: mpsc::Sender<News>,
     ) -> io::Result<Self> {
         let (requests, queue) = sync_channel(REQUESTS_MAX);
-        let (ready, is_ready) = sync_channel(1);
         let lost = Arc::new(AtomicU64::new(0));
         let mut state = WriterThread {
             history,
@@ -90,14 +91,7 @@ impl HistoryWriter {
             time: TimeOfDay::new(),
             has_begun: false,
         };
-        thread::Builder::new()
-            .name("history".to_owned())
-            .spawn(move || {
-                sys::separate_descriptors();
-                let _ = ready.send(());
-                state.work(&queue);
-            })?;
-        let _ = is_ready.recv();
+        spawn_with_own_descriptors("history", move || state.work(&queue))?;
         Ok(Self { requests, lost })
     }
 

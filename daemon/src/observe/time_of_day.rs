@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
-
-use crate::clock::unix_time;
+use crate::clock::{unix_time, uptime};
 
 /// The wall clock, compared with a clock that cannot be set.
 #[derive(Debug)]
@@ -43,14 +41,6 @@ impl TimeOfDay {
         let moved = start_ms - std::mem::replace(&mut self.start_ms, start_ms);
         (moved.unsigned_abs() >= STEP_MIN_MS).then_some(moved)
     }
-}
-
-/// The time since boot, including suspend.
-pub(super) fn uptime() -> Duration {
-    let up = clock_gettime(ClockId::Boottime);
-    let seconds = u64::try_from(up.tv_sec);
-    let nanoseconds = u32::try_from(up.tv_nsec);
-    Duration::new(seconds.unwrap_or_default(), nanoseconds.unwrap_or_default())
 }
 
 fn start_ms(unix: Duration, up: Duration) -> i64 {
