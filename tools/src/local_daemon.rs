@@ -69,33 +69,26 @@ impl Daemon {
 /// too long.
 impl Daemon {
     pub(crate) fn cfg(&self) -> Result<cfg::Client, Error> {
-        Ok(self
-            .open(cfg::Client::connect)?
-            .with_busy_timeout(self.timeout()))
+        self.open(cfg::Client::connect, cfg::Client::with_busy_timeout)
     }
 
     pub(crate) fn cmap(&self) -> Result<cmap::Client, Error> {
-        Ok(self
-            .open(cmap::Client::connect)?
-            .with_busy_timeout(self.timeout()))
+        self.open(cmap::Client::connect, cmap::Client::with_busy_timeout)
     }
 
     pub(crate) fn cpg(&self) -> Result<cpg::Client, Error> {
-        Ok(self
-            .open(cpg::Client::connect)?
-            .with_busy_timeout(self.timeout()))
+        self.open(cpg::Client::connect, cpg::Client::with_busy_timeout)
     }
 
     pub(crate) fn quorum(&self) -> Result<quorum::Client, Error> {
-        Ok(self
-            .open(quorum::Client::connect)?
-            .with_busy_timeout(self.timeout()))
+        self.open(quorum::Client::connect, quorum::Client::with_busy_timeout)
     }
 
     pub(crate) fn votequorum(&self) -> Result<votequorum::Client, Error> {
-        Ok(self
-            .open(votequorum::Client::connect)?
-            .with_busy_timeout(self.timeout()))
+        self.open(
+            votequorum::Client::connect,
+            votequorum::Client::with_busy_timeout,
+        )
     }
 
     /// A daemon whose process is stopped accepts connections but never answers, so the wait happens
@@ -103,20 +96,21 @@ impl Daemon {
     fn open<C: Send + 'static>(
         &self,
         connect: fn(Option<&str>) -> Result<C, Error>,
+        with_busy_timeout: fn(C, Duration) -> C,
     ) -> Result<C, Error> {
         let (sender, receiver) = mpsc::channel();
         let instance = self.instance.clone();
         thread::spawn(move || sender.send(connect(instance.as_deref())));
-        receiver
-            .recv_timeout(self.timeout().max(ANSWER_MIN))
-            .unwrap_or_else(|_| {
-                let advice =
-                    "the daemon does not answer; check its log and `systemctl status corosync`";
-                Err(Error::System(io::Error::new(
-                    io::ErrorKind::TimedOut,
-                    advice,
-                )))
-            })
+        let answer = receiver.recv_timeout(self.timeout().max(ANSWER_MIN));
+        let client = answer.unwrap_or_else(|_| {
+            let advice =
+                "the daemon does not answer; check its log and `systemctl status corosync`";
+            Err(Error::System(io::Error::new(
+                io::ErrorKind::TimedOut,
+                advice,
+            )))
+        })?;
+        Ok(with_busy_timeout(client, self.timeout()))
     }
 }
 

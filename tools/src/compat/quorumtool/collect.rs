@@ -7,7 +7,7 @@ use corosync_client::{
     votequorum::{self, InfoFlags},
 };
 
-use super::display::{Device, Member, Report, Votes};
+use super::display::{Device, Member, Report};
 use crate::{
     Failure,
     compat::with_name,
@@ -151,13 +151,7 @@ impl Services {
             ring,
             quorate,
             device,
-            votes: votes.map(|info| Votes {
-                expected: info.expected_votes,
-                highest_expected: info.highest_expected,
-                total: info.total_votes,
-                quorum: info.quorum,
-                flags: info.flags,
-            }),
+            votes,
             members: list,
         })
     }

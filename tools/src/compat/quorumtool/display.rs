@@ -5,7 +5,10 @@ use std::{
     str::FromStr,
 };
 
-use corosync_client::{quorum::RingId, votequorum::InfoFlags};
+use corosync_client::{
+    quorum::RingId,
+    votequorum::{Info, InfoFlags},
+};
 use serde_json::{Value as Json, json};
 
 use crate::{Failure, node_list::Node};
@@ -23,20 +26,10 @@ pub(crate) struct Report {
     /// Why quorum or the votes of the file are withheld, and the way out.
     pub(crate) waiting: Option<String>,
     /// `None` without a quorum provider.
-    pub(crate) votes: Option<Votes>,
+    pub(crate) votes: Option<Info>,
     /// The quorum device that is registered on this node, or else on another member.
     pub(crate) device: Option<Device>,
     pub(crate) members: Vec<Member>,
-}
-
-/// The cluster's votes.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Votes {
-    pub(crate) expected: u32,
-    pub(crate) highest_expected: u32,
-    pub(crate) total: u32,
-    pub(crate) quorum: u32,
-    pub(crate) flags: InfoFlags,
 }
 
 /// A quorum device.
@@ -126,9 +119,9 @@ impl Report {
                 "Activity blocked"
             };
             writeln!(out, "\nVotequorum information\n----------------------")?;
-            writeln!(out, "Expected votes:   {}", votes.expected)?;
+            writeln!(out, "Expected votes:   {}", votes.expected_votes)?;
             writeln!(out, "Highest expected: {}", votes.highest_expected)?;
-            writeln!(out, "Total votes:      {}", votes.total)?;
+            writeln!(out, "Total votes:      {}", votes.total_votes)?;
             writeln!(out, "Quorum:           {} {blocked}", votes.quorum)?;
             write!(out, "Flags:            ")?;
             for word in words(votes.flags) {
@@ -205,9 +198,9 @@ impl Report {
         });
         if let Some(votes) = &self.votes {
             report["votequorum"] = json!({
-                "expected_votes": votes.expected,
+                "expected_votes": votes.expected_votes,
                 "highest_expected": votes.highest_expected,
-                "total_votes": votes.total,
+                "total_votes": votes.total_votes,
                 "quorum": votes.quorum,
                 "flags": words(votes.flags).collect::<Vec<_>>(),
             });
@@ -324,12 +317,17 @@ mod tests {
             local: 1,
             ring: RingId { nodeid: 1, seq: 13 },
             quorate: true,
-            votes: Some(Votes {
-                expected: 3,
+            votes: Some(Info {
+                nodeid: 1,
+                state: corosync_client::votequorum::NodeState::Member,
+                votes: 1,
+                expected_votes: 3,
                 highest_expected: 3,
-                total: 2,
+                total_votes: 2,
                 quorum: 2,
                 flags: InfoFlags::QUORATE,
+                qdevice_votes: 0,
+                qdevice_name: None,
             }),
             device: None,
             members: vec![member(1, "omega"), member(2, "beta")],

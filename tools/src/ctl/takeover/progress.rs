@@ -2,24 +2,17 @@
 
 use std::{
     io::{self, Write as _},
-    time::{Duration, Instant},
+    time::Instant,
 };
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// The steps so far.
 #[derive(Debug)]
 pub(super) struct Progress {
     as_json: bool,
     start: Instant,
-    steps: Vec<Step>,
-}
-
-#[derive(Debug)]
-struct Step {
-    after: Duration,
-    nodes: Vec<String>,
-    text: String,
+    steps: Vec<Value>,
 }
 
 impl Progress {
@@ -33,22 +26,17 @@ impl Progress {
 
     /// Adds what has happened on some nodes.
     pub(super) fn step(&mut self, nodes: &[&str], text: &str) {
-        let after = self.start.elapsed();
+        let seconds = self.start.elapsed().as_secs_f64();
         if !self.as_json {
             // The takeover must continue even if stdout is closed.
             let _ = writeln!(
                 io::stdout(),
-                "{:6.1} s  {}: {text}",
-                after.as_secs_f64(),
+                "{seconds:6.1} s  {}: {text}",
                 nodes.join(", ")
             );
         }
-        let nodes = nodes.iter().map(ToString::to_string).collect();
-        self.steps.push(Step {
-            after,
-            nodes,
-            text: text.to_owned(),
-        });
+        let step = json!({ "seconds": seconds, "nodes": nodes, "text": text });
+        self.steps.push(step);
     }
 
     /// Shows the outcome: a code for scripts, and a sentence. The exit status also reports it, so
@@ -58,11 +46,7 @@ impl Progress {
             let _ = writeln!(io::stdout(), "{text}");
             return;
         }
-        let mut steps = Vec::new();
-        for step in &self.steps {
-            let seconds = step.after.as_secs_f64();
-            steps.push(json!({ "seconds": seconds, "nodes": step.nodes, "text": step.text }));
-        }
+        let steps = self.steps;
         let _ =
             crate::ctl::print_json(&json!({ "outcome": outcome, "message": text, "steps": steps }));
     }
