@@ -146,3 +146,9 @@ fn say(line: &str) {
     // A failed write cannot be reported anywhere.
     let _ = writeln!(io::stderr(), "{line}");
 }
+
+/// The items as text, with `separator` between them.
+fn join(items: impl IntoIterator<Item = impl ToString>, separator: &str) -> String {
+    let texts: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
+    texts.join(separator)
+}

@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::cib::Cib;
 use self::{cib::Placement, snapshot::Snapshot};
 use crate::{
-    Failure,
+    Failure, join,
     program::{Program, poll, run},
 };
 
@@ -180,13 +180,8 @@ impl Maintenance {
         }
         // With maintenance-mode=false, an administrator has ended it already.
         if !cib.overrides_maintenance {
-            let missing: Vec<&str> = self
-                .nodes
-                .difference(&cib.online)
-                .map(String::as_str)
-                .collect();
-            if !missing.is_empty() {
-                let missing = missing.join(", ");
+            if !self.nodes.is_subset(&cib.online) {
+                let missing = join(self.nodes.difference(&cib.online), ", ");
                 return Ok(Ending::Waits(format!(
                     "pacemaker is not back on {missing}, where resources may still run"
                 )));

@@ -116,13 +116,9 @@ fn create(path: &Path) -> Result<File, KeygenError> {
 
 /// Writes the key, and waits until the content and the name of the file are on stable storage.
 fn write(mut file: File, path: &Path, key: &[u8]) -> Result<(), KeygenError> {
-    let directory = match path.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => parent,
-        _ => Path::new("."),
-    };
     file.write_all(key)
         .and_then(|()| file.sync_all())
-        .and_then(|()| File::open(directory)?.sync_all())
+        .and_then(|()| config::durable::sync_directory(path))
         .map_err(|cause| KeygenError::Write {
             path: path.to_owned(),
             cause,

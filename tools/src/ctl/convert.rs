@@ -7,7 +7,10 @@ use std::{
 };
 
 use clap::Args;
-use config::convert::{Change, Conversion, Fate, convert, pointer};
+use config::{
+    convert::{Change, Conversion, Fate, convert, pointer},
+    durable::with_ending,
+};
 use serde_json::{Value, json};
 
 use super::{Exit, print_json};
@@ -111,14 +114,9 @@ fn write_new(path: &Path, text: &str) -> io::Result<()> {
 /// Replaces the old file with comments that name the new one. Returns the name under which the old
 /// text is kept; that name must be unused. The old name refers to a complete file at all times.
 fn leave_pointer(old: &Path, new: &Path) -> io::Result<PathBuf> {
-    let with = |ending: &str| {
-        let mut name = old.as_os_str().to_owned();
-        name.push(ending);
-        PathBuf::from(name)
-    };
     // The daemon uses files ending in `.new` for other purposes.
-    let kept = with(".old");
-    let temporary = with(".pointer");
+    let kept = with_ending(old, ".old");
+    let temporary = with_ending(old, ".pointer");
     write_new(
         &temporary,
         &pointer(&path::absolute(new)?, &path::absolute(&kept)?),

@@ -56,10 +56,7 @@ pub(super) fn gather(daemon: &Daemon, scope: Scope<'_>) -> Result<Facts, Failure
                     ..local(state)
                 })
             }
-            members => Ok(Facts {
-                members: members?,
-                ..Facts::default()
-            }),
+            members => Ok(members?.into()),
         },
         Scope::Everything => {
             let pacemaker = pacemaker::ask(daemon);
@@ -116,13 +113,10 @@ fn objection_of_sbd(daemon: &Daemon, local: &NodeState) -> Option<String> {
 }
 
 fn local(local: NodeState) -> Facts {
-    Facts {
-        members: Members {
-            local,
-            ..Members::default()
-        },
-        ..Facts::default()
-    }
+    Facts::from(Members {
+        local,
+        ..Members::default()
+    })
 }
 
 /// This node's event log, from its files. Anything but an event is skipped, such as a last line

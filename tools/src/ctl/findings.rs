@@ -5,6 +5,7 @@ use diagnosis::{Finding, Names, Problem, Severity};
 use jiff::{Timestamp, tz::TimeZone};
 
 use super::style::{Span, Text, Tone, plain};
+use crate::join;
 
 /// The first line of a finding.
 pub(super) fn headline(finding: &Finding) -> Vec<Span> {
@@ -136,9 +137,8 @@ pub(super) fn age(milliseconds: u64) -> String {
 /// Why a reload has not taken effect yet. `nodes`: the removed nodes that are still running, at
 /// least one.
 pub(super) fn waits_for(nodes: &[u32]) -> String {
-    let nodes: Vec<String> = nodes.iter().map(u32::to_string).collect();
     format!(
         "the new node list takes effect when corosync has stopped on the removed nodes: {}",
-        nodes.join(", ")
+        join(nodes, ", ")
     )
 }

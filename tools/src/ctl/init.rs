@@ -14,7 +14,7 @@ use protocol::crypto::ClusterKey;
 use serde_json::json;
 
 use super::{Exit, command::await_quorum, config::refused, print};
-use crate::{Failure, local_daemon::Daemon};
+use crate::{Failure, join, local_daemon::Daemon};
 
 #[derive(Args, Debug)]
 pub(crate) struct Init {
@@ -233,10 +233,7 @@ fn choose(
         (None, _) => Err(Failure::new(format_args!(
             "this machine has several addresses: repeat the command with the one for the cluster \
              after its name ({})",
-            own.iter()
-                .map(IpAddr::to_string)
-                .collect::<Vec<_>>()
-                .join(", ")
+            join(&own, ", ")
         ))),
     }
 }

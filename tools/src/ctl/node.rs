@@ -20,7 +20,7 @@ use super::{
     key, print,
     style::{Text, Tone, heading, plain},
 };
-use crate::{Failure, local_daemon::Daemon, say, watchdog};
+use crate::{Failure, join, local_daemon::Daemon, say, watchdog};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Node {
@@ -162,13 +162,12 @@ fn list(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
             true => Tone::Good.of("member"),
             false => Tone::Bad.of("not in the ring"),
         };
-        let addresses: Vec<String> = node.addresses.iter().map(IpAddr::to_string).collect();
         rows.push(vec![
             plain(nodeid),
             plain(name.unwrap_or("-")),
             place,
             plain(node.votes),
-            plain(addresses.join(" ")),
+            plain(join(&node.addresses, " ")),
         ]);
         listed.push(Listed {
             nodeid,
@@ -238,7 +237,6 @@ fn add(
         .iter()
         .map(|(_, address)| address.port())
         .collect();
-    let ports: Vec<String> = ports.iter().map(u16::to_string).collect();
     let addresses = line.addresses.iter().map(|(_, address)| *address).collect();
     // Scripts and `ssh` need the invitation alone.
     if !as_json {
@@ -246,7 +244,7 @@ fn add(
             "Run `corosync-rs join` as root on {name}, and paste this invitation when it asks. It \
              connects to TCP port {} on this node.\nThe invitation gives access to the cluster \
              key, can be used once, and expires in {}:",
-            ports.join(" or "),
+            join(ports, " or "),
             words(seconds)
         ));
     }

@@ -14,7 +14,7 @@ use super::{
     style::{Text, Tone, plain},
     what_if::{self, Assumption, Change, Explanation, Outcome, Part, WhatIf},
 };
-use crate::{Failure, local_daemon::Daemon};
+use crate::{Failure, join, local_daemon::Daemon};
 
 /// The output of `explain --json`.
 #[derive(Serialize)]
@@ -112,14 +112,9 @@ fn explanation_text(state: &NodeState, explanation: &Explanation) -> String {
     // Several sets are in force only during a change of the voters.
     if sets.len() > 1 {
         for set in &sets {
-            let nodes: Vec<String> = set
-                .seats()
-                .iter()
-                .map(|seat| seat.node.to_string())
-                .collect();
             let voters = format!(
                 "quorum is needed among nodes {} ({} votes)",
-                nodes.join(", "),
+                join(set.seats().iter().map(|seat| seat.node), ", "),
                 set.expected()
             );
             rows.push(field("Voters", plain(voters)));

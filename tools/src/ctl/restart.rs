@@ -19,7 +19,7 @@ use diagnosis::printable;
 use serde::Serialize;
 
 use super::{Exit, command, print, what_if};
-use crate::{Failure, local_daemon::Daemon, pacemaker::HOW_TO_END};
+use crate::{Failure, join, local_daemon::Daemon, pacemaker::HOW_TO_END};
 
 #[derive(Args, Debug)]
 pub(crate) struct Restart {
@@ -212,10 +212,7 @@ fn check(local: &NodeState, members: &[u32]) -> Result<(), Failure> {
 
 /// Explains why the daemons have refused to do without `node`.
 fn would_end_quorum(local: &NodeState, node: u32) -> Failure {
-    let has_device = local
-        .quorum
-        .as_ref()
-        .is_some_and(|quorum| quorum.device.is_some());
+    let has_device = local.device().is_some();
     let lacks_device =
         |other: &&u32| has_device && **other != node && !has_device_vote(local, **other);
     let remedy = if let Some(other) = local.view.members.iter().find(lacks_device) {
@@ -239,11 +236,7 @@ fn would_end_quorum(local: &NodeState, node: u32) -> Failure {
 }
 
 fn without_device(local: &NodeState, label: &str) -> String {
-    let has_arbiters = local
-        .quorum
-        .iter()
-        .flat_map(|it| &it.device)
-        .any(|it| !it.arbiters.is_empty());
+    let has_arbiters = !local.arbiters().is_empty();
     let command = if has_arbiters {
         "corosyncctl arbiter list"
     } else {
@@ -400,10 +393,9 @@ fn with_rest(failure: Failure, rest: &[u32]) -> Failure {
     if rest.is_empty() {
         return failure;
     }
-    let rest: Vec<String> = rest.iter().map(u32::to_string).collect();
     let resume = format!(
         "Then continue with the remaining nodes: corosyncctl restart {}",
-        rest.join(" ")
+        join(rest, " ")
     );
     Failure {
         message: format!("{}\n{resume}", failure.message),

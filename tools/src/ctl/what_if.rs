@@ -135,12 +135,7 @@ impl Change {
             )));
         }
         let device = (options.device_lost || options.device_back).then_some(options.device_back);
-        if device.is_some()
-            && state
-                .quorum
-                .as_ref()
-                .is_none_or(|votes| votes.device.is_none())
-        {
+        if device.is_some() && state.device().is_none() {
             return Err(Failure::new("the configuration has no quorum device"));
         }
         Ok(Self { lost, back, device })

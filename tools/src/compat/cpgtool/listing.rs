@@ -10,7 +10,7 @@ use corosync_client::cpg::{Address, GroupName};
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 
-use crate::compat::escaped;
+use crate::{compat::escaped, join};
 
 /// The addresses of each node that has members.
 pub(crate) type Addresses = BTreeMap<u32, Vec<IpAddr>>;
@@ -119,8 +119,7 @@ fn table(
                 .get(&member.nodeid)
                 .map(Vec::as_slice)
                 .unwrap_or_default();
-            let node: Vec<String> = node.iter().map(IpAddr::to_string).collect();
-            write!(out, " ({})", node.join(" "))?;
+            write!(out, " ({})", join(node, " "))?;
         }
         writeln!(out)?;
     }
