@@ -29,13 +29,6 @@ pub struct Refusal {
     remedy: &'static str,
 }
 
-impl Refusal {
-    /// Full name of the key, for example `totem.cluster_name`.
-    pub fn key(&self) -> &str {
-        &self.change.key
-    }
-}
-
 /// The configuration that the node uses after a reload of `file`, and the changes.
 ///
 /// Some keys change only when the node restarts. They keep their active values, so that the next
@@ -190,7 +183,7 @@ ring0_addr = "10.0.0.2"
                 assert_eq!(delta.at_restart(), [""; 0]);
                 Ok(delta.lines())
             }
-            Err(refusals) => Err(refusals.iter().map(|it| it.key().to_owned()).collect()),
+            Err(refusals) => Err(refusals.iter().map(|it| it.change.key.clone()).collect()),
         }
     }
 
@@ -368,7 +361,7 @@ ring0_addr = "10.0.0.2"
         assert_eq!(delta.lines(), expected);
         let refused =
             super::reload(&good(BASE), running).expect_err("nodes would judge quorum differently");
-        assert_eq!(refused[0].key(), "quorum.provider");
+        assert_eq!(refused[0].change.key, "quorum.provider");
     }
 
     #[test]
@@ -387,7 +380,7 @@ ring0_addr = "10.0.0.2"
         assert_eq!(secret(&next.executive.links.protection), [2; 32]);
         let refused = super::reload(&good(BASE), protected(1))
             .expect_err("nodes would not understand each other");
-        assert_eq!(refused[0].key(), "totem.crypto_cipher");
+        assert_eq!(refused[0].change.key, "totem.crypto_cipher");
     }
 
     #[test]
