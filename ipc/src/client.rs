@@ -58,7 +58,7 @@ pub enum ConnectionError {
     /// Another user's process listens on the daemon's socket. Nothing was sent to it.
     #[error(transparent)]
     Impostor(#[from] Impostor),
-    /// The daemon runs, but its node is not part of a ring yet.
+    /// The daemon runs, but accepts no clients now: it is starting or leaving.
     #[error("the daemon is not ready yet")]
     NotReady,
     /// The daemon refused this client, for example because of its access rules.
