@@ -235,7 +235,7 @@ fn each_kind_of_event_is_one_journal_entry_with_its_message_id() {
 }
 
 #[test]
-fn each_kind_of_event_is_read_as_this_or_an_earlier_release_has_stored_it() {
+fn events_of_earlier_releases_are_read_as_they_were_stored() {
     let mut rows = String::new();
     for event in one_of_each_kind() {
         let row = EventPosition::default().row(&event, 1);
