@@ -110,6 +110,12 @@ impl From<ClientError> for Failure {
                      status, doctor, history and takeover work with both",
                 )
             }
+            ClientError::NotRunning { socket }
+                if *socket == api::socket_name(None)
+                    && Daemon::default().within(1).cmap().is_ok() =>
+            {
+                Self::new(local_daemon::WITHOUT_ADMIN_SOCKET)
+            }
             ClientError::NotRunning { .. } => {
                 Self::new(format_args!("{error}; `corosyncctl doctor` shows why"))
             }

@@ -27,6 +27,10 @@ pub(crate) struct Daemon {
 /// Exit status if the daemon stays busy: corosync's number for `CS_ERR_TRY_AGAIN`.
 pub(crate) const BUSY: u8 = 6;
 
+/// Any user can bind that name while the daemon is stopped.
+pub(crate) const WITHOUT_ADMIN_SOCKET: &str = "the daemon serves its clients, but not its admin \
+    socket; its log says whether another process has taken that";
+
 const TIMEOUT_SECONDS: u32 = 10;
 
 /// The minimum timeout for the daemon to answer a connection.

@@ -6,7 +6,7 @@ use config::Severity;
 use corosync_client::{Error, admin::ClientError};
 use diagnosis::NoDaemon;
 
-use crate::local_daemon::Daemon;
+use crate::local_daemon::{Daemon, WITHOUT_ADMIN_SOCKET};
 
 /// The service's configuration directory.
 const DIRECTORY: &str = "/etc/corosync";
@@ -40,7 +40,7 @@ pub(super) fn reasons(daemon: &Daemon, error: &ClientError) -> NoDaemon {
 pub(super) fn listener(daemon: &Daemon) -> NoDaemon {
     let error = match daemon.cmap() {
         Err(Error::NotRunning(_)) => None,
-        Ok(_) => Some("the daemon serves its clients, but not its admin socket; its log says whether another process has taken that".to_owned()),
+        Ok(_) => Some(WITHOUT_ADMIN_SOCKET.to_owned()),
         Err(error) => Some(error.to_string()),
     };
     NoDaemon {
