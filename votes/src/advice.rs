@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fmt::Write as _};
 
-use crate::{Obstacle, VoteState, VoterSet, obstacle::list};
+use crate::{Obstacle, VoteState, obstacle::list};
 
 /// The obstacle and the way out, in one line.
 pub fn explain(state: &VoteState, obstacle: &Obstacle) -> String {
@@ -38,6 +38,7 @@ pub fn explain(state: &VoteState, obstacle: &Obstacle) -> String {
             | Obstacle::LosesDevice
             | Obstacle::TooFewStay
             | Obstacle::NewNodesCouldWin(_)
+            | Obstacle::TwoNodeEnds
     ) {
         text += "; or take the change back";
     }
@@ -51,13 +52,4 @@ pub fn how_to_force(state: &VoteState) -> String {
          `corosync-quorumtool -e {}`",
         state.expected_min().unwrap_or(1)
     )
-}
-
-/// How two partitions could have quorum while the votes of `file` wait, although they could not
-/// by that file.
-pub fn split_brain_risk(state: &VoteState, file: &VoterSet) -> Option<&'static str> {
-    let latest = state.known().latest()?;
-    let is_waiting = latest.rules().two_node && !file.rules().two_node;
-    is_waiting
-        .then_some("two_node stays in effect until then, so only fencing prevents split brain")
 }

@@ -356,7 +356,23 @@ impl NodeVotes {
     /// Why the votes of this node's file are not in force. `None` if they are, and before the first
     /// configuration.
     pub fn waiting(&self) -> Option<Obstacle> {
-        self.vote_state.as_ref()?.waiting(&self.own.wish.file)
+        let state = self.vote_state.as_ref()?;
+        let wish = &self.own.wish;
+        if state
+            .member(self.own.node)
+            .is_some_and(|it| it.wish != *wish)
+        {
+            // The wish is on its way, and the command that has reloaded it is about to print this.
+            let mut after = state.clone();
+            if after
+                .apply(self.own.node, &Change::Wish(wish.clone()))
+                .is_ok()
+                && let Some(lost) = after.tally().lost_file()
+            {
+                return Some(lost.obstacle);
+            }
+        }
+        state.waiting(&wish.file)
     }
 
     fn remember(&mut self) {

@@ -33,11 +33,15 @@ pub enum Obstacle {
     /// The file lists so many new nodes that they could found a second cluster. There is no quorum
     /// while it is in use.
     #[error(
-        "the file adds {}, which could form a cluster of their own, so the present nodes have no \
-         quorum with it until they join; add nodes one at a time",
+        "the file lists {}, which have never joined and could form a cluster of their own, so the \
+         present nodes have no quorum with it; start new nodes before you list further ones",
         list(.0)
     )]
     NewNodesCouldWin(Vec<u32>),
+    /// The file takes `two_node` out, and the members are too few without it. There is no quorum
+    /// while it is in use.
+    #[error("the file has no two_node, so one node alone has no quorum with it")]
+    TwoNodeEnds,
     /// The file removes members, and less than half of the voters are present and stay.
     #[error("it removes running nodes, but fewer than half of the voters are present and stay")]
     TooFewStay,

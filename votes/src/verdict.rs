@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use protocol::mutant;
 
-use crate::{Device, KnownSets, Seat, Version, VoteReport, VoterSet};
+use crate::{Device, KnownSets, Obstacle, Seat, Version, VoteReport, VoterSet, Wish};
 
 /// Whether the members that are present have quorum, and why.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
@@ -158,12 +158,13 @@ pub struct Tally<'a> {
     is_remembered: bool,
 }
 
-/// See [`Tally::rival_founders`].
-pub(crate) struct RivalFounders {
-    /// Ascending.
-    pub(crate) nodes: Vec<u32>,
-    /// That of their file on the members.
-    verdict: Verdict,
+/// A file that the members have to win, although its votes are not in force: see
+/// [`Tally::binding_files`].
+pub struct BindingFile<'a> {
+    /// Its voter set.
+    pub file: &'a Arc<VoterSet>,
+    /// Why.
+    pub obstacle: Obstacle,
 }
 
 /// What the quorum device adds to a partition.
@@ -356,11 +357,16 @@ impl<'a> Tally<'a> {
         // A reason against quorum is reported before one for it, and a special reason before a
         // plain majority.
         let rank = |verdict: &Verdict| (verdict.is_quorate(), verdict.reason == Reason::Majority);
+        let is_member = |seat: &Seat| self.member(seat.node).is_some();
+        let lost_files = self
+            .binding_files()
+            .map(|binding| count(binding.file, is_member, cast(binding.file)))
+            .filter(|verdict| !verdict.is_quorate());
         let worst = self
             .sets
             .iter()
             .map(|set| self.count(set, cast(set)))
-            .chain(self.rival_founders().map(|rivals| rivals.verdict))
+            .chain(lost_files)
             .min_by_key(rank);
         let nobody = Verdict {
             reason: Reason::Nobody,
@@ -376,36 +382,56 @@ impl<'a> Tally<'a> {
         })
     }
 
-    /// The new nodes of a member's file, if they could found a cluster by it while the members have
-    /// no quorum by it.
+    /// The members' files that count at once, as all files do with corosync. Other changes wait, and
+    /// the old voter set keeps quorum exclusive meanwhile. It cannot do that in two cases:
     ///
-    /// One node lists two more, which get copies of its file, and reach only each other. They cannot
-    /// tell that from a new cluster with one node down. So the old node has to give way, as it does
-    /// with corosync.
-    pub(crate) fn rival_founders(&self) -> Option<RivalFounders> {
+    /// - It has `two_node`, and the file has not. The other node may be running alone.
+    /// - One node lists two more, which get copies of its file, and reach only each other. They
+    ///   cannot tell that from a new cluster with one node down, so the old node has to give way.
+    fn binding_files(&self) -> impl Iterator<Item = BindingFile<'a>> {
         // An operator has said which votes to expect.
-        if self.members.iter().any(|member| member.is_overridden) {
+        let is_waived = self.members.iter().any(|member| member.is_overridden)
+            || self.is_remembered && self.sets.iter().any(|set| set.force().is_some());
+        let members = if is_waived { &[] } else { &self.members[..] };
+        let same_wishes = members.chunk_by(|one, next| one.wish == next.wish);
+        same_wishes.filter_map(|members| {
+            let wish = &members[0].wish;
+            let obstacle = self.why_binding(wish)?;
+            Some(BindingFile {
+                file: &wish.file,
+                obstacle,
+            })
+        })
+    }
+
+    fn why_binding(&self, wish: &Wish) -> Option<Obstacle> {
+        let file = &wish.file;
+        if self.sets.iter().any(|set| set.has_votes_of(file)) {
             return None;
         }
-        let mut same_wishes = self.members.chunk_by(|one, next| one.wish == next.wish);
-        same_wishes.find_map(|members| {
-            let wish = &members[0].wish;
-            let is_new = |seat: &Seat| {
-                self.sets.iter().all(|set| set.seat(seat.node).is_none())
-                    && self.member(seat.node).is_none()
-                    && !wish.invited.contains(&seat.node)
-            };
-            if wish.wait_for_all || !count(&wish.file, is_new, Cast::Nothing).is_quorate() {
-                return None;
-            }
-            let new = wish.file.seats().iter().filter(|seat| is_new(seat));
-            let rivals = RivalFounders {
-                nodes: new.map(|seat| seat.node).collect(),
-                verdict: self.count_by_id(&wish.file),
-            };
-            // With `two_node`, both have quorum by design.
-            (!rivals.verdict.is_quorate()).then_some(rivals)
-        })
+        if self.sets.iter().any(|set| set.rules().two_node) && !file.rules().two_node {
+            return Some(Obstacle::TwoNodeEnds);
+        }
+        // A node that has never been a member has no stored votes, even if it has a seat.
+        let may_found = |seat: &Seat| {
+            let mut holders = self.sets.iter().map(|set| set.seat(seat.node)?.holder);
+            holders.all(|holder| holder.is_none())
+                && self.member(seat.node).is_none()
+                && !wish.invited.contains(&seat.node)
+        };
+        if wish.wait_for_all || !count(file, may_found, Cast::Nothing).is_quorate() {
+            return None;
+        }
+        let new = file.seats().iter().filter(|seat| may_found(seat));
+        Some(Obstacle::NewNodesCouldWin(
+            new.map(|seat| seat.node).collect(),
+        ))
+    }
+
+    /// A file that keeps the members from having quorum, although its votes are not in force.
+    pub fn lost_file(&self) -> Option<BindingFile<'a>> {
+        self.binding_files()
+            .find(|binding| !self.count_by_id(binding.file).is_quorate())
     }
 
     /// The votes of the nodes that `wait_for_all` still waits for. Nodes that were
@@ -549,7 +575,9 @@ impl<'a> Tally<'a> {
             .filter_map(|set| member.seat_in(set))
             .any(|seat| seat.node == vacant.node);
         // Neither a file nor a blank node that was forced knows the holders.
-        let is_founder = member.may_found && set.version == Version::default();
+        // The others count on an invited node not to found a cluster, even after a reinstall.
+        let may_found = member.may_found && !member.wish.invited.contains(&member.node);
+        let is_founder = may_found && set.version == Version::default();
         (is_proposed || is_founder || set.force().is_some()).then_some(vacant.node)
     }
 

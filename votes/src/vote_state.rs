@@ -251,8 +251,8 @@ impl VoteState {
     fn wanted(&self, file: &VoterSet) -> Result<VoterSet, Obstacle> {
         let tally = self.tally();
         let latest = self.latest()?;
-        if let Some(rivals) = tally.rival_founders() {
-            return Err(Obstacle::NewNodesCouldWin(rivals.nodes));
+        if let Some(lost) = tally.lost_file() {
+            return Err(lost.obstacle);
         }
         if wish::overrules(&tally, &latest, file) {
             return Err(Obstacle::TooFewStay);

@@ -307,6 +307,17 @@ impl VoterSet {
         }
     }
 
+    /// Whether it lists the same votes and rules as a file, whoever holds the seats.
+    pub(crate) fn has_votes_of(&self, file: &Self) -> bool {
+        let votes = |seat: &Seat| (seat.node, seat.votes);
+        self.rules == file.rules
+            && self
+                .seats
+                .iter()
+                .map(votes)
+                .eq(file.seats.iter().map(votes))
+    }
+
     /// Whether both are equal except for their versions.
     pub fn is_like(&self, other: &Self) -> bool {
         self.seats == other.seats

@@ -85,9 +85,10 @@ static NODE: Section = Section {
             .or("1")
             .reloads()
             .common_indirectly(),
-        /// `corosync-rs join` writes this key for the node that it adds. Such a node waits for the
-        /// cluster. Other new nodes can form a second one if they are a majority of the list, so
-        /// the cluster has no quorum then until they have joined.
+        /// `corosync-rs join` writes this key for the node that it adds. Such a node never helps
+        /// to form a new cluster, unless all nodes are present. Other new nodes can form a second
+        /// one if they are a majority of the list, so the cluster has no quorum then until they
+        /// have joined.
         boolean("invited")
             .or("false")
             .ours()

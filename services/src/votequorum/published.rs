@@ -113,7 +113,13 @@ impl Published<'_> {
                 .collect(),
             voter_sets: tally
                 .iter()
-                .flat_map(votes::Tally::sets)
+                .flat_map(|tally| {
+                    tally
+                        .lost_file()
+                        .map(|it| it.file)
+                        .into_iter()
+                        .chain(tally.sets())
+                })
                 .map(ToString::to_string)
                 .collect(),
             forced: voter_set.version.forced,

@@ -185,9 +185,6 @@ impl Cluster {
         let check = |file: &Options| {
             Options {
                 node: file.nodes[0].node,
-                // The machines that are added here found no cluster. Without this key, rings would
-                // only have quorum less often.
-                invited: file.nodes.iter().map(|voter| voter.node).collect(),
                 ..file.clone()
             }
             .check()
@@ -304,6 +301,9 @@ impl Cluster {
         let mut files = self.files[file..].iter().chain(&self.files);
         Settings {
             node,
+            // No machine fears that another one founds a second cluster: those that are added here
+            // cannot. With that fear, rings would only have quorum less often.
+            invited: (1..=8).filter(|other| *other != node).collect(),
             ..files
                 .find(|file| file.voter_set.seat(node).is_some())
                 .expect("a file lists it")

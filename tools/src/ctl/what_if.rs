@@ -350,12 +350,6 @@ impl<'a> Polling<'a> {
         } else {
             None
         };
-        // The state does not say which new nodes were invited. With quorum, none is in the way.
-        let invited = if self.state.view.is_quorate {
-            self.file.seats()
-        } else {
-            &[]
-        };
         VoteReport {
             node,
             machine: holder.unwrap_or(Machine {
@@ -369,7 +363,7 @@ impl<'a> Polling<'a> {
                 file: Arc::clone(&self.file),
                 wait_for_all,
                 downscale_floor: None,
-                invited: invited.iter().map(|seat| seat.node).collect(),
+                invited: std::collections::BTreeSet::new(),
             },
             is_overridden: self.votes.is_adjusted && self.state.is_member(node),
             given_votes: None,

@@ -9,9 +9,9 @@ use crate::node::time_limits::INSTALL_MAX;
 /// The present obstacle.
 #[derive(Debug, Default)]
 pub(crate) struct WaitReport {
-    /// With the way out, and with the risk of split brain if there is one.
+    /// With the way out.
     text: Option<String>,
-    /// New nodes have yet to join, and nothing is at risk.
+    /// New nodes have yet to join, and nothing else is in the way.
     is_harmless: bool,
     /// When it is reported, if it has not been yet.
     due: Option<Instant>,
@@ -25,17 +25,13 @@ impl WaitReport {
             *self = Self::default();
             return None;
         };
-        let mut text = votes::advice::explain(state, &obstacle);
-        let risk = votes::advice::split_brain_risk(state, &node.own().wish.file);
-        if let Some(risk) = risk {
-            text = format!("{text}; warning: {risk}");
-        }
+        let text = votes::advice::explain(state, &obstacle);
         if self.text.as_ref() != Some(&text) {
             // Every change passes through differing files and unfinished writes.
             let may_pass = matches!(obstacle, Obstacle::NotStored(_) | Obstacle::FilesDiffer(_));
             *self = Self {
                 text: Some(text),
-                is_harmless: matches!(obstacle, Obstacle::NotJoined(_)) && risk.is_none(),
+                is_harmless: matches!(obstacle, Obstacle::NotJoined(_)),
                 due: Some(if may_pass { now + INSTALL_MAX } else { now }),
             };
         }

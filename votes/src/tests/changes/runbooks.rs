@@ -238,16 +238,47 @@ fn two_node_ends_with_the_reload_that_takes_it_out() {
 }
 
 #[test]
-fn two_node_is_warned_of_while_a_survivor_needs_it() {
+fn a_pair_that_is_cut_has_one_side_once_two_node_is_taken_out() {
     let mut cluster = Cluster::of(&pair());
-    let risk = |cluster: &Cluster| {
-        advice::split_brain_risk(cluster.state(), &settings(&options(3)).voter_set)
-    };
-    assert!(cluster.ring(&[1]) && cluster.reload(&options(3)));
-    assert!(risk(&cluster).is_some());
+    for node in [1, 2] {
+        assert!(cluster.ring(&[node]));
+        let obstacle = Some(Obstacle::TwoNodeEnds);
+        assert_eq!(cluster.state().obstacle(&settings(&options(3))), obstacle);
+        assert!(!cluster.reload(&options(3)));
+        assert_eq!(cluster.waiting(), obstacle);
+    }
     cluster.start(&[3], &options(3));
-    assert!(cluster.ring(&[1, 3]));
-    assert_eq!(risk(&cluster), None);
+    assert!(cluster.ring(&[2, 3]) && !cluster.ring(&[1]));
+}
+
+#[test]
+fn a_founder_that_has_never_started_counts_among_the_new_nodes() {
+    let mut cluster = Cluster::blank(&options(3));
+    assert!(cluster.ring(&[1, 2]) && !cluster.reload(&options(5)));
+    assert_eq!(
+        cluster.waiting(),
+        Some(Obstacle::NewNodesCouldWin(vec![3, 4, 5]))
+    );
+}
+
+#[test]
+fn invited_nodes_found_no_cluster_even_without_their_state_unless_all_nodes_are_present() {
+    let invited = Options {
+        invited: [2, 3].into(),
+        ..options(3)
+    };
+    let mut cluster = Cluster::blank(&invited);
+    assert!(!cluster.ring(&[2, 3]));
+    cluster.start(&[1, 2, 3], &invited);
+    assert!(cluster.ring(&[1, 2, 3]) && cluster.ring(&[2, 3]));
+}
+
+#[test]
+fn a_reload_that_will_end_quorum_says_so_before_its_wish_is_delivered() {
+    let mut cluster = Cluster::of(&options(1));
+    let node = cluster.nodes.get_mut(&1).expect("it runs");
+    let _ = node.wish(&settings(&options(3)));
+    assert_eq!(node.waiting(), Some(Obstacle::NewNodesCouldWin(vec![2, 3])));
 }
 
 #[test]
