@@ -233,7 +233,9 @@ fn witnessed_exits<'a>(timeline: &Timeline<'a>, losses: &[Loss<'a>]) -> Vec<Symp
     for row in timeline.rows() {
         if let NodeEvent::Ring { left, .. } = &row.what {
             let stop = |&node| Symptom::at(Cause::Stopped, row).on_path(node, node);
-            exits.extend(left.iter().map(stop));
+            // A node that was removed from the configuration is not missed.
+            let is_listed = |node: &&u32| timeline.peer(row.node, **node).is_some();
+            exits.extend(left.iter().filter(is_listed).map(stop));
         }
     }
     let mut add = |evidence, cause| {

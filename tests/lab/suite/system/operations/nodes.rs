@@ -354,6 +354,13 @@ fn a_node_moves_and_is_renamed_and_removed_while_the_others_go_on() {
     let key = |number| fs::read(cluster.node(number).directory().join("authkey")).expect("a key");
     assert!(key(1) == key(2) && key(1) != key(3), "the key is rotated");
     wait_members(&cluster, &[1, 2]);
+    for command in ["doctor", "history"] {
+        let (_, said) = ctl(&cluster, 1, &[command]);
+        assert!(
+            !said.contains("still down") && !said.contains("so far"),
+            "{said}"
+        );
+    }
     let left = fs::read_to_string(cluster.node(3).config()).expect("read what is left");
     assert!(
         left.starts_with("# This node was removed from the cluster \"test\"."),
