@@ -1,4 +1,4 @@
-//! Writes the secrets of arbiters that this node gets from other members.
+//! Writes the secrets of arbiters that this node has no file for.
 
 use std::{
     io,
@@ -61,7 +61,7 @@ impl ArbiterSecrets {
         };
         let file = file.display();
         match &result {
-            Ok(_) => info!(%file, "stored the secret of an arbiter from another node"),
+            Ok(_) => info!(%file, "stored the secret of an arbiter"),
             Err(error) if self.failures.admit(now, ()).is_some() => error!(
                 %file, %error,
                 "cannot store the secret of an arbiter, so this node cannot ask for its vote: free \

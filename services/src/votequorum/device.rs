@@ -84,6 +84,13 @@ impl QuorumDevice {
         for secret in listed.arbiters.iter().filter_map(|it| it.secret.as_ref()) {
             self.use_secret(secret);
         }
+        // Or deleted one, which would show only when this node has to start alone.
+        for missing in listed.arbiters.iter().filter(|it| it.secret.is_none()) {
+            let credential = self.credentials().find(|it| it.id() == missing.id);
+            if let Some(secret) = credential.and_then(|it| it.secret()) {
+                out.effect(Effect::StoreArbiterSecret(missing.id, secret.clone()));
+            }
+        }
         if self.local.configure(settings.device.as_ref()) {
             self.announce(route, out);
         }

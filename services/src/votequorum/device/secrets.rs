@@ -58,6 +58,10 @@ impl Credential {
         self.held.as_ref().map(|held| &held.key)
     }
 
+    pub(super) fn secret(&self) -> Option<&ArbiterSecret> {
+        self.held.as_ref().map(|held| &held.secret)
+    }
+
     /// Whether this is the key that the node lacks.
     pub(super) fn lacks(&self, id: ArbiterKeyId) -> bool {
         self.held.is_none() && self.id == id

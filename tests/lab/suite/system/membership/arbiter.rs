@@ -258,6 +258,10 @@ fn a_node_without_the_secret_is_named_and_gets_it_from_a_member() {
     pair.cluster.start_node(1);
     wait_list(&pair, 2, &["votes"]);
     assert_eq!(fs::read(&file).expect("it is back"), secret);
+
+    fs::remove_file(&file).expect("remove a file");
+    ctl(&pair.cluster, 2, &["reload"]);
+    assert_eq!(eventually(HANG, || fs::read(&file).ok()), Some(secret));
 }
 
 fn a_copy_of_the_cluster_under_another_name_gets_no_vote() {
