@@ -88,7 +88,7 @@ fn rotate(daemon: &Daemon, force: bool, as_json: bool) -> Result<Exit, Failure> 
 /// Rotates the key that a removed node knows. Returns what has become of that, as a sentence. The
 /// removal stands in any case.
 pub(super) fn rotate_after_removal(daemon: &Daemon) -> String {
-    const KNOWN: &str = "The removed node still has the cluster key";
+    const KNOWN: &str = "warning: the removed node still has the cluster key";
     if is_readable(daemon).is_ok_and(|is_readable| is_readable) {
         return format!(
             "{KNOWN}, and could read a rotation, because totem.crypto_cipher is none. Copy a new \
@@ -100,7 +100,7 @@ pub(super) fn rotate_after_removal(daemon: &Daemon) -> String {
             return "The cluster key was rotated, so the removed node's is worthless.".to_owned();
         }
         Err(ClientError::Daemon(error)) if error.kind == ErrorKind::OutcomeUnknown => {
-            return "It is not known whether the cluster key was rotated. When the nodes are \
+            return "warning: it is not known whether the cluster key was rotated. When the nodes are \
                     connected again, run `corosyncctl key rotate`."
                 .to_owned();
         }

@@ -360,7 +360,7 @@ fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Ex
     let mut lines = vec![done];
     if file.state.host.config.key.is_some() {
         lines.push(if member == Some(own) {
-            "It still has the cluster key, and can no longer rotate it: run `corosyncctl key \
+            "warning: it still has the cluster key, and can no longer rotate it: run `corosyncctl key \
              rotate` on another node."
                 .to_owned()
         } else {
