@@ -107,7 +107,7 @@ fn a_node_with_a_round_trip_of_seconds_stays_and_doctor_names_the_delay() {
         &cluster,
         &sandbox::program("corosyncctl"),
         "doctor",
-        |text| text.contains("are late") && !text.contains("MTU"),
+        |text| text.contains("is slow: answers take") && !text.contains("MTU"),
     );
     let log = cluster.node(1).log();
     assert!(!log.contains("is unreachable"), "{log}");
