@@ -1,5 +1,7 @@
 //! What votequorum publishes in cmap and in the admin API.
 
+use std::collections::BTreeSet;
+
 use api::{Device, NodeState, Quorum, QuorumForce, QuorumOption, Wait, milliseconds};
 use ipc::message::cmap::Key;
 use protocol::{Instant, NodeId};
@@ -147,6 +149,39 @@ impl Published<'_> {
         });
     }
 
+    /// The members whose votes do not count. That includes a node that has returned after
+    /// last_man_standing or force has taken its votes: only a ring with quorum gives them back.
+    fn without_vote(&self, state: &VoteState) -> BTreeSet<u32> {
+        let mut nodes = BTreeSet::from_iter(state.tally().without_vote());
+        if !state.verdict().is_quorate() {
+            let counted = self.votes.node().counted_set();
+            let emptied = counted.seats().iter().filter(|seat| seat.votes == 0);
+            nodes.extend(
+                emptied
+                    .map(|seat| seat.node)
+                    .filter(|node| state.member(*node).is_some()),
+            );
+        }
+        nodes
+    }
+
+    /// The votes of the device in the total that tools show. After the end of force, a ring with
+    /// quorum is counted by its file.
+    fn device_votes(&self) -> u32 {
+        let node = self.votes.node();
+        let is_forgotten = node
+            .vote_state()
+            .map(VoteState::known)
+            .is_some_and(|known| {
+                !known.is_remembered && known.sets().any(|set| set.adjustment().is_some())
+            });
+        if is_forgotten && node.count().is_quorate() {
+            node.settings().voter_set.rules().device_votes
+        } else {
+            node.counted_set().rules().device_votes
+        }
+    }
+
     /// Publishes why the last request of a client was refused.
     pub(super) fn write_refusal(&self, reason: &str, map: &mut Map) {
         let node = self.votes.node();
@@ -218,22 +253,15 @@ impl Published<'_> {
         }
         let force = node.own().known.force().map(QuorumForce::from);
         map.set(FORCED, force.map(QuorumForce::warning).unwrap_or_default());
-        map.set(DEVICE_VOTES, node.counted_set().rules().device_votes);
+        map.set(DEVICE_VOTES, self.device_votes());
         map.set(QUORATE, u8::from(announced.is_quorate));
         if let Some(vote_state) = node.vote_state() {
             let verdict = vote_state.verdict();
             map.set(REASON, self.reason(vote_state, announced.is_quorate));
             map.set(MISSING, verdict.quorum.saturating_sub(verdict.total));
-            let tally = vote_state.tally();
-            map.set(
-                WITHOUT_VOTE,
-                tally
-                    .without_vote()
-                    .iter()
-                    .map(u32::to_string)
-                    .collect::<Vec<_>>()
-                    .join(" "),
-            );
+            let without_vote = self.without_vote(vote_state);
+            let without_vote: Vec<String> = without_vote.iter().map(u32::to_string).collect();
+            map.set(WITHOUT_VOTE, without_vote.join(" "));
         }
         map.set(
             OBSTACLE,
