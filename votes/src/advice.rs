@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fmt::Write as _};
 
-use crate::{Obstacle, VoteState, obstacle::list};
+use crate::{Obstacle, Reason, VoteState, obstacle::list};
 
 /// The obstacle and the way out, in one line.
 pub fn explain(state: &VoteState, obstacle: &Obstacle) -> String {
@@ -43,6 +43,22 @@ pub fn explain(state: &VoteState, obstacle: &Obstacle) -> String {
         text += "; or take the change back";
     }
     format!("{text}; {}", how_to_force(state))
+}
+
+/// Why half of the votes are not enough, and the way out. corosync moves the tie-breaker when its
+/// node fails, so an administrator may expect quorum here.
+pub fn lost_tie(state: &VoteState) -> Option<String> {
+    let Reason::TieLost {
+        holder: Some(holder),
+    } = state.verdict().reason
+    else {
+        return None;
+    };
+    Some(format!(
+        "the other half has tie-breaker node {holder}, and may have quorum; bring back one of its \
+         nodes; {}",
+        how_to_force(state)
+    ))
 }
 
 /// The commands that give the members quorum at once.

@@ -216,6 +216,7 @@ impl Published<'_> {
         const QUORATE: Key = Key::constant("runtime.quorum.quorate");
         const REASON: Key = Key::constant("runtime.quorum.reason");
         const MISSING: Key = Key::constant("runtime.quorum.missing_votes");
+        const LOST_TIE: Key = Key::constant("runtime.quorum.lost_tie");
         const WITHOUT_VOTE: Key = Key::constant("runtime.quorum.without_vote");
         const OBSTACLE: Key = Key::constant("runtime.quorum.waiting");
         const FORCED: Key = Key::constant("runtime.quorum.forced");
@@ -258,6 +259,10 @@ impl Published<'_> {
         if let Some(vote_state) = node.vote_state() {
             let verdict = vote_state.verdict();
             map.set(REASON, self.reason(vote_state, announced.is_quorate));
+            map.set(
+                LOST_TIE,
+                votes::advice::lost_tie(vote_state).unwrap_or_default(),
+            );
             map.set(MISSING, verdict.quorum.saturating_sub(verdict.total));
             let without_vote = self.without_vote(vote_state);
             let without_vote: Vec<String> = without_vote.iter().map(u32::to_string).collect();

@@ -145,7 +145,9 @@ impl Services {
         }
         Ok(Report {
             forced: self.text("forced"),
-            waiting: self.text("pending").or_else(|| self.text("waiting")),
+            waiting: ["pending", "waiting", "lost_tie"]
+                .into_iter()
+                .find_map(|name| self.text(name)),
             provider: self.provider.clone(),
             local: self.local,
             ring,

@@ -23,6 +23,9 @@ pub enum Exception {
     /// They win together with members that have a new state directory. Those may have agreed to
     /// leave the cluster to the absent nodes, and have forgotten it.
     LostState,
+    /// They have half of the votes and the lowest id. corosync passes that privilege on when the
+    /// node fails, without its knowledge.
+    TieBreaker,
 }
 
 /// The ways of counting votes that a cluster has used.
@@ -80,7 +83,10 @@ impl History {
         if has_extra_votes && Rule::of(&partition.file).is_won_without(&partition.members) {
             return Some(Exception::EarlierVotes);
         }
-        self.exception(&partition.members, &partition.file)
+        let Partition { members, file, .. } = partition;
+        let loses_tie = file.has(Feature::AutoTieBreaker) && Rule::of(file).is_won_without(members);
+        self.exception(members, file)
+            .or(loses_tie.then_some(Exception::TieBreaker))
     }
 
     /// The same for members that count by this file.
