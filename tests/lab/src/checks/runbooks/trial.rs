@@ -190,7 +190,12 @@ impl<'a> Player<'a> {
             let was_saved = it.members.contains(&host) && !it.theirs.is_quorate;
             it.ours.is_quorate && (is_rival || was_saved)
         };
-        if !partitions.iter().any(justifies) {
+        // corosync accepts an `-e` that gives no quorum, and ours names the value that does.
+        let is_futile = |it: &Partition| it.members.contains(&host) && !it.theirs.is_quorate;
+        let names_better = matches!(tool, Tool::Expected(_))
+            && refusal.contains("`corosync-quorumtool -e")
+            && partitions.iter().any(is_futile);
+        if !names_better && !partitions.iter().any(justifies) {
             return Err(Ending::Worse(Symptom::Refused, refusal));
         }
         // The refusal has prevented a split brain or a loss of quorum. The clusters differ now.
