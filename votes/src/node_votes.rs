@@ -175,6 +175,7 @@ impl NodeVotes {
             is_overridden: false,
             given_votes: None,
             quorate: false,
+            has_had_quorum: false,
             leaving: false,
             device: Device::default(),
         };

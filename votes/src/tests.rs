@@ -56,6 +56,14 @@ fn restarted(node: &NodeVotes) -> NodeVotes {
     )
 }
 
+/// The verdict on two nodes that have had quorum before.
+fn after_quorum(nodes: [NodeVotes; 2]) -> Verdict {
+    evaluate(&nodes.map(|node| VoteReport {
+        has_had_quorum: true,
+        ..node.vote_report()
+    }))
+}
+
 /// Makes the nodes members of one configuration. All must reach the same verdict.
 fn assemble(nodes: &mut [&mut NodeVotes]) -> Verdict {
     let vote_reports: Vec<VoteReport> = nodes.iter().map(|node| node.vote_report()).collect();
@@ -286,9 +294,7 @@ fn an_even_split_is_decided_by_one_node_or_not_at_all() {
             };
             assert_eq!(others.len(), 2);
             for side in [sides.0, sides.1] {
-                let mut nodes: Vec<NodeVotes> =
-                    side.iter().map(|number| node(&options, *number)).collect();
-                let verdict = assemble(&mut nodes.iter_mut().collect::<Vec<_>>());
+                let verdict = after_quorum(side.map(|number| node(&options, number)));
                 let expected = if side.contains(&holder) {
                     Reason::TieWon { holder }
                 } else {
@@ -320,9 +326,8 @@ fn a_tie_must_be_won_by_the_rules_of_all_members() {
         tie_breaker: Some(TieBreaker::Highest),
         ..options(4)
     };
-    let (mut a, mut b) = (node(&lowest, 1), node(&highest, 2));
     assert_eq!(
-        assemble(&mut [&mut a, &mut b]).reason,
+        after_quorum([node(&lowest, 1), node(&highest, 2)]).reason,
         Reason::TieLost { holder: Some(4) }
     );
     let mut odd = node(

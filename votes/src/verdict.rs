@@ -289,7 +289,27 @@ impl<'a> Tally<'a> {
 
     /// Counts as corosync does, whatever the members have stored.
     pub(crate) fn count_by_id(&self, set: &VoterSet) -> Verdict {
-        count(set, |seat| self.member(seat.node).is_some(), self.cast(set))
+        self.without_early_tie(count(
+            set,
+            |seat| self.member(seat.node).is_some(),
+            self.cast(set),
+        ))
+    }
+
+    /// A tie-breaker keeps quorum, but gives none to nodes that have just started, as with corosync.
+    /// When its node dies, an administrator forces the other half. The node must not have quorum
+    /// too if it then boots out of reach.
+    fn without_early_tie(&self, verdict: Verdict) -> Verdict {
+        let is_early = matches!(verdict.reason, Reason::TieWon { .. })
+            && !self.members.iter().any(|member| member.has_had_quorum);
+        if !is_early {
+            return verdict;
+        }
+        let missing = verdict.quorum - verdict.total;
+        Verdict {
+            reason: Reason::TooFew { missing },
+            ..verdict
+        }
     }
 
     /// Whether the members have no quorum, although corosync would give it to them with `file`.
@@ -365,7 +385,7 @@ impl<'a> Tally<'a> {
         let worst = self
             .sets
             .iter()
-            .map(|set| self.count(set, cast(set)))
+            .map(|set| self.without_early_tie(self.count(set, cast(set))))
             .chain(lost_files)
             .min_by_key(rank);
         let nobody = Verdict {

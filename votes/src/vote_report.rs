@@ -30,6 +30,8 @@ pub struct VoteReport {
     pub given_votes: Option<u32>,
     /// Whether the node had quorum in its last configuration.
     pub quorate: bool,
+    /// Whether it has had quorum since it started.
+    pub has_had_quorum: bool,
     /// Whether the node waits for all nodes (`wait_for_all`): it has not had quorum since it
     /// started, or since it lost quorum.
     pub is_waiting: bool,

@@ -370,6 +370,7 @@ impl VoteState {
         let quorate = self.verdict.is_quorate();
         for member in &mut self.members {
             member.quorate = quorate;
+            member.has_had_quorum |= quorate;
             member.is_waiting = !quorate && (member.wish.wait_for_all || member.is_waiting);
         }
         let Ok(latest) = self.latest() else {

@@ -154,6 +154,7 @@ mod tests {
                     given_votes: Some(5),
                     may_found: true,
                     is_joining: false,
+                    has_had_quorum: false,
                     known: KnownSets {
                         is_remembered: true,
                         decided: Some(voter_set(5)),
@@ -334,13 +335,14 @@ mod tests {
                 &mut device.polled,
                 &mut device.casts,
                 &mut device.master_wins,
+                &mut report.has_had_quorum,
             ];
             for (at, flag) in flags.into_iter().enumerate() {
                 *flag = at == index;
             }
             part.encode()
         };
-        samples::check_bytes("wire/votes-sync", &[], (0..11).map(with_flag), |bytes| {
+        samples::check_bytes("wire/votes-sync", &[], (0..12).map(with_flag), |bytes| {
             Some(SyncPart::decode(bytes).ok()?.encode().into())
         });
         let question = inquiry::question(&ring());

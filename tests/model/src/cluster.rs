@@ -370,6 +370,8 @@ impl Cluster {
         };
         VoteReport {
             device,
+            // A run stands for rings whose members have kept running, too.
+            has_had_quorum: true,
             ..node.vote_report()
         }
     }

@@ -368,6 +368,7 @@ impl<'a> Polling<'a> {
             is_overridden: self.votes.is_adjusted && self.state.is_member(node),
             given_votes: None,
             quorate,
+            has_had_quorum: quorate,
             // A node that is not quorate must wait for all nodes again; see votequorum(5).
             is_waiting: wait_for_all && !quorate,
             leaving: false,

@@ -553,7 +553,11 @@ fn quorum_that_others_had_after_a_sync_that_ended_without_this_node_is_waited_fo
         tie_breaker: Some(TieBreaker::Lowest),
         ..options(2)
     });
+    cluster.form(&[1, 2]);
+    cluster.settle();
+    cluster.pass(milliseconds(2_100));
     cluster.form(&[1]);
+    cluster.form(&[2]);
     cluster.settle();
     cluster.pass(milliseconds(2_100));
     assert!(cluster.quorate(1), "half of the votes, and the lowest node");

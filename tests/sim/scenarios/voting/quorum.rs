@@ -133,18 +133,14 @@ fn the_last_of_four_nodes_stands_when_they_go_one_by_one() {
 }
 
 #[test]
-fn a_tie_breaker_that_starts_again_waits_until_the_word_of_the_other_has_ended() {
+fn a_node_with_most_votes_that_starts_again_waits_until_the_word_of_the_other_has_ended() {
     // A starts again alone and has no record of its last quorate ring, while B has not detected the
     // crash. Found by randomised simulation: `--seed 381 --first-nodes 2 --smooth --few-clients
     // --keep 29,57,59`, with the schedules of that time.
-    let quorum = votes::Options {
-        tie_breaker: Some(votes::TieBreaker::Lowest),
-        ..votes::Options::default()
-    };
     for away in [0, 100, 300, 600, 900] {
         let options = Options {
-            quorum: Some(quorum.clone()),
-            ..Options::default()
+            votes: vec![2, 1],
+            ..options()
         };
         let mut world = World::started(seed!(), ["a", "b"], options);
         world.run_until_operational();

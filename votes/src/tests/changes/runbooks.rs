@@ -282,6 +282,21 @@ fn a_reload_that_will_end_quorum_says_so_before_its_wish_is_delivered() {
 }
 
 #[test]
+fn a_tie_breaker_that_boots_out_of_reach_has_no_quorum_beside_the_forced_half() {
+    let file = Options {
+        tie_breaker: Some(TieBreaker::Lowest),
+        ..options(2)
+    };
+    let mut cluster = Cluster::of(&file);
+    assert!(cluster.ring(&[1]) && !cluster.ring(&[2]));
+    assert_eq!(cluster.send(&Change::Expected(1)), Ok(true));
+    cluster.start(&[1], &file);
+    assert!(!cluster.ring(&[1]));
+    assert_eq!(cluster.waiting(), None, "corosync has no quorum either");
+    assert!(cluster.ring(&[1, 2]) && cluster.ring(&[1]));
+}
+
+#[test]
 fn a_cluster_gives_way_to_new_nodes_that_could_found_another() {
     for (before, after) in [(1, 3), (2, 5), (1, 5)] {
         let mut cluster = Cluster::of(&options(before));
