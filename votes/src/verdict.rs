@@ -158,8 +158,8 @@ pub struct Tally<'a> {
     is_remembered: bool,
 }
 
-/// A file that the members have to win, although its votes are not in force: see
-/// [`Tally::binding_files`].
+/// A file that the members have to win, although its votes are not in force, because the voter set
+/// in force would not keep quorum exclusive.
 pub struct BindingFile<'a> {
     /// Its voter set.
     pub file: &'a Arc<VoterSet>,
@@ -594,9 +594,9 @@ impl<'a> Tally<'a> {
             .iter()
             .filter_map(|set| member.seat_in(set))
             .any(|seat| seat.node == vacant.node);
-        // Neither a file nor a blank node that was forced knows the holders.
         // The others count on an invited node not to found a cluster, even after a reinstall.
         let may_found = member.may_found && !member.wish.invited.contains(&member.node);
+        // Neither a file nor a blank node that was forced knows the holders.
         let is_founder = may_found && set.version == Version::default();
         (is_proposed || is_founder || set.force().is_some()).then_some(vacant.node)
     }
