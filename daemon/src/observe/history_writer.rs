@@ -66,7 +66,7 @@ const RETRY: Duration = Duration::from_secs(10);
 const END_MAX: Duration = Duration::from_millis(300);
 
 impl HistoryWriter {
-    /// Starts the thread. Call this before any socket exists, see [`sys::separate_descriptors`].
+    /// Starts the thread. Call this before any socket exists, see [`spawn_with_own_descriptors`].
     ///
     /// # Errors
     ///
