@@ -14,6 +14,8 @@ use ipc::message::{
     cfg::{Command, Reply, Request},
 };
 
+#[cfg(doc)]
+use crate::CsError;
 use crate::{
     dialogue::{Answer, Ask, Protocol, done},
     service::{calls, clients},

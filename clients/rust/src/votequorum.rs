@@ -12,6 +12,8 @@ use ipc::message::{
     votequorum::{Reply, Request},
 };
 
+#[cfg(doc)]
+use crate::CsError;
 use crate::{
     dialogue::{Answer, Ask, Protocol, done},
     service::{calls, clients},
