@@ -307,7 +307,7 @@ impl VoterSet {
         }
     }
 
-    /// Whether it lists the same votes and rules as a file, whoever holds the seats.
+    /// Whether it lists the same votes and rules as a file. The holders of the seats are ignored.
     pub(crate) fn has_votes_of(&self, file: &Self) -> bool {
         let votes = |seat: &Seat| (seat.node, seat.votes);
         self.rules == file.rules
