@@ -1,6 +1,10 @@
 //! Computation of the verdict from the vote reports.
 
-use std::{collections::BTreeSet, fmt, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+};
 
 use protocol::mutant;
 
@@ -499,7 +503,12 @@ impl<'a> Tally<'a> {
             cast = Cast::Nothing;
         }
         let held = self.held(set);
-        let has = |seat: &Seat| is_whole || held.binary_search(&seat.node).is_ok();
+        let stand_ins = self.stand_ins(set);
+        let has = |seat: &Seat| {
+            is_whole
+                || held.binary_search(&seat.node).is_ok()
+                || stand_ins.values().any(|node| *node == seat.node)
+        };
         let by_files = || self.count_by_files(set, &has, cast);
         if set.adjustment().is_some() && !self.is_remembered {
             return by_files();
@@ -601,14 +610,43 @@ impl<'a> Tally<'a> {
         (is_proposed || is_founder || set.force().is_some()).then_some(vacant.node)
     }
 
+    /// The members without a seat that count for one, each with that seat: the one of the machine
+    /// whose address it has, or else its own vacant one.
+    ///
+    /// They may have forgotten a successor of `set`. So they count only beside holders without which
+    /// `set` cannot be won. One of those has witnessed any successor, and is in any other ring with
+    /// quorum, because the seats of lost state directories are never held again.
+    fn stand_ins(&self, set: &VoterSet) -> BTreeMap<u32, u32> {
+        let stands_for = |member: &&VoteReport| {
+            let address = Some(member.machine.address);
+            let mut seats = set.seats().iter();
+            let lost = seats.find(|seat| seat.holder.map(|it| it.address) == address);
+            let vacant = set.seat(member.node).filter(|seat| seat.holder.is_none());
+            Some((member.node, lost.or(vacant)?.node))
+        };
+        let members = self.members.iter();
+        let new = members.filter(|member| self.seat_of(set, member).is_none());
+        let mut stand_ins: BTreeMap<u32, u32> = new.filter_map(stands_for).collect();
+        if !stand_ins.is_empty() {
+            let seats = self.members.iter().filter_map(|it| it.seat_in(set));
+            let held: BTreeSet<u32> = seats.map(|seat| seat.node).collect();
+            if could_win(set, &|seat| !held.contains(&seat.node)) {
+                stand_ins.clear();
+            }
+        }
+        stand_ins
+    }
+
     /// The members that have no vote in a voter set in force, although their own file gives them
     /// one.
     pub fn without_vote(&self) -> Vec<u32> {
         let mut without_vote = BTreeSet::new();
         for set in &self.sets {
             let is_whole = self.is_whole(set);
+            let stand_ins = self.stand_ins(set);
             for member in &self.members {
                 let has_seat = self.seat_of(set, member).is_some()
+                    || stand_ins.contains_key(&member.node)
                     || is_whole && set.seat(member.node).is_some();
                 let listed = member.wish.file.seat(member.node);
                 if !has_seat && listed.is_some_and(|seat| seat.votes > 0) {

@@ -207,6 +207,29 @@ fn a_reinstalled_node_and_one_that_never_ran_count_when_all_are_there() {
 }
 
 #[test]
+fn a_reinstalled_node_counts_beside_half_of_the_votes() {
+    let mut cluster = Cluster::of(&options(4));
+    cluster.reinstall(3, &options(4));
+    assert!(!cluster.ring(&[1, 4]) && cluster.ring(&[1, 3, 4]));
+    assert_eq!(cluster.waiting(), None);
+
+    let mut cluster = Cluster::blank(&options(4));
+    assert!(cluster.ring(&[1, 2, 3]) && cluster.ring(&[1, 3, 4]));
+}
+
+#[test]
+fn a_new_state_directory_counts_only_beside_witnesses_and_at_the_old_address() {
+    let mut cluster = Cluster::of(&options(4));
+    cluster.replace(3, &options(4));
+    assert!(!cluster.ring(&[1, 3, 4]), "the old node 3 may run");
+
+    let mut cluster = Cluster::of(&options(4));
+    cluster.reinstall(3, &options(4));
+    cluster.reinstall(4, &options(4));
+    assert!(!cluster.ring(&[1, 3, 4]), "node 2 may have gone on");
+}
+
+#[test]
 fn a_seat_follows_its_machine_to_another_id() {
     let mut cluster = Cluster::of(&options(3));
     cluster.renumber(&[(1, 1), (2, 3), (3, 4)], &options(4));
