@@ -30,11 +30,11 @@ pub enum Obstacle {
         list(.0)
     )]
     OthersCouldWin(Vec<u32>),
-    /// The file lists so many new nodes that they could found a second cluster. There is no quorum
-    /// while it is in use.
+    /// The file lists these new nodes, and the absent nodes could found a second cluster with it.
+    /// There is no quorum while it is in use.
     #[error(
-        "the file lists {}, which have never joined and could form a cluster of their own, so the \
-         present nodes have no quorum with it; start new nodes before you list further ones",
+        "the file adds {}, and the absent nodes could form a cluster of their own with it, so the \
+         present nodes have no quorum; start new nodes before you list further ones",
         list(.0)
     )]
     NewNodesCouldWin(Vec<u32>),

@@ -436,20 +436,20 @@ impl<'a> Tally<'a> {
         if self.sets.iter().any(|set| set.rules().two_node) && !file.rules().two_node {
             return Some(Obstacle::TwoNodeEnds);
         }
-        // A node that has never been a member has no stored votes, even if it has a seat.
-        let may_found = |seat: &Seat| {
+        // Any absent node may be without stored votes: it is new, or was reinstalled.
+        let may_found =
+            |seat: &Seat| self.member(seat.node).is_none() && !wish.invited.contains(&seat.node);
+        let has_never_joined = |seat: &&Seat| {
             let mut holders = self.sets.iter().map(|set| set.seat(seat.node)?.holder);
             holders.all(|holder| holder.is_none())
-                && self.member(seat.node).is_none()
-                && !wish.invited.contains(&seat.node)
         };
-        if wish.wait_for_all || !count(file, may_found, Cast::Nothing).is_quorate() {
-            return None;
-        }
-        let new = file.seats().iter().filter(|seat| may_found(seat));
-        Some(Obstacle::NewNodesCouldWin(
-            new.map(|seat| seat.node).collect(),
-        ))
+        let founders = file.seats().iter().filter(|seat| may_found(seat));
+        let new: Vec<u32> = founders
+            .filter(has_never_joined)
+            .map(|seat| seat.node)
+            .collect();
+        let could_found = !wish.wait_for_all && count(file, may_found, Cast::Nothing).is_quorate();
+        (could_found && !new.is_empty()).then_some(Obstacle::NewNodesCouldWin(new))
     }
 
     /// A file that keeps the members from having quorum, although its votes are not in force.

@@ -204,13 +204,17 @@ fn pair() -> Options {
 #[test]
 fn a_listed_node_becomes_a_voter_when_it_is_a_member() {
     let mut cluster = Cluster::of(&options(3));
-    assert!(cluster.reload(&options(6)));
+    let six = Options {
+        invited: [4, 5, 6].into(),
+        ..options(6)
+    };
+    assert!(cluster.reload(&six));
     assert_eq!(
         (cluster.expected(), cluster.waiting()),
         (3, Some(Obstacle::NotJoined(vec![4, 5, 6])))
     );
     assert!(cluster.ring(&[1, 2]), "a failure is survived as before");
-    cluster.start(&[4], &options(6));
+    cluster.start(&[4], &six);
     assert!(!cluster.ring(&[3, 4]), "it has no vote yet");
     assert_eq!(cluster.state().tally().without_vote(), [4]);
     assert!(cluster.ring(&[1, 2, 3, 4]));

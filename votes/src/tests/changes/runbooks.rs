@@ -338,6 +338,19 @@ fn a_cluster_gives_way_to_new_nodes_that_could_found_another() {
 }
 
 #[test]
+fn a_cluster_gives_way_to_new_nodes_that_could_found_another_with_a_reinstalled_one() {
+    let mut cluster = Cluster::of(&options(3));
+    assert!(cluster.reload(&options(5)));
+    cluster.reinstall(3, &options(5));
+    cluster.start(&[4, 5], &options(5));
+    assert!(cluster.ring(&[3, 4, 5]) && !cluster.ring(&[1, 2]));
+    assert_eq!(
+        cluster.waiting(),
+        Some(Obstacle::NewNodesCouldWin(vec![4, 5]))
+    );
+}
+
+#[test]
 fn force_or_the_old_file_ends_the_wait_for_new_nodes() {
     for change in [Change::Expected(1), FORCE] {
         let mut cluster = Cluster::of(&options(1));
