@@ -101,11 +101,17 @@ pub(crate) fn join_repetitions<'a>(
     let fencings = pacemaker.flat_map(|it| &it.fencings);
     let fenced =
         Vec::from_iter(fencings.map(|it| timeline.corrected(timeline.local.node, it.time_ms)));
+    let fences = timeline.facts.pacemaker.iter().any(|it| it.fences);
     let mut joined: Vec<Group<'_>> = Vec::new();
     for mut group in groups {
         let start = group.start();
-        // A fencing ends a story.
-        let is_open = |it: &Group<'_>| !fenced.iter().any(|at| (it.start()..start).contains(at));
+        // A fencing ends a story. One follows each crash, even if Pacemaker has lost its record,
+        // which is only in the memory of the other nodes.
+        let is_open = |it: &Group<'_>| {
+            let has_crashed = matches!(it.cause(), Cause::Crashed | Cause::Rebooted);
+            let is_recorded = fenced.iter().any(|at| (it.start()..start).contains(at));
+            !(is_recorded || fences && has_crashed)
+        };
         while let Some(index) = joined
             .iter()
             .rposition(|it| it.repeats(&group, start) && is_open(it))

@@ -93,6 +93,18 @@ fn a_stall_keeps_its_place_if_the_log_of_a_witness_is_missing() {
 }
 
 #[test]
+fn each_crash_has_its_own_story_although_pacemaker_has_forgotten_the_first_fencing() {
+    let mut cluster = Cluster::new(3);
+    for at in [10.0, 40.0] {
+        cluster.lose(at, &[1, 2], &[3], api::PeerLoss::Silent);
+        cluster.start(3, at + 15.0, PreviousRun::Crashed, None);
+        cluster.heal(at + 15.2);
+    }
+    assert_eq!(diagnose(&cluster.facts(1)).incidents.len(), 1);
+    assert_eq!(diagnose(&cluster.fenced(45.0)).incidents.len(), 2);
+}
+
+#[test]
 fn a_node_that_others_saw_leave_has_not_crashed_although_its_log_lacks_the_stop() {
     let mut cluster = Cluster::new(3);
     cluster.lose(10.0, &[1, 2], &[3], api::PeerLoss::Silent);
