@@ -72,6 +72,10 @@ impl History {
                 rule.witnesses.extend(members);
             }
         }
+        // `-e` and `-v` end with a restart or a reload, and do not bind absent nodes.
+        if !partition.file.has(Feature::LastManStanding) {
+            self.rules.push(Rule::of(&partition.file));
+        }
         self.rules.push(current);
         self.informed.extend(members);
     }
@@ -127,7 +131,8 @@ impl Rule {
                 rule.votes.insert(host, votes);
             }
         }
-        if file.has(Feature::LastManStanding) {
+        // Both last man standing and a lower `-e` leave the absent nodes out.
+        if file.has(Feature::LastManStanding) || theirs.expected < Self::of(file).total() {
             rule.votes.retain(|host, _| members.contains(host));
         }
         rule
