@@ -131,7 +131,10 @@ impl Author {
         match self.rng.u8(..18) {
             0..5 if !is_whole => Some(format!("expected {at} {}", members.len())),
             5 => Some(format!("expected {at} {}", self.rng.u8(1..=5))),
-            6 => Some(format!("votes {at} {}", self.rng.u8(1..=3))),
+            // corosync-qdevice refuses to run with ffsplit beside a node with several votes.
+            6 if !self.file.has(Feature::Ffsplit) => {
+                Some(format!("votes {at} {}", self.rng.u8(1..=3)))
+            }
             7 => Some(format!("reload {at}")),
             8 => Some(format!("stop {at}, start {at}")),
             9..11 => Some(format!("stop {at}, reinstall {at}; start {at}")),
