@@ -71,7 +71,9 @@ impl CommonSettings {
             format!("{name} is {own}, but {other} in the file of node {node}")
         };
         let differs = |name: &&String| self.values.get(*name) != theirs.values.get(*name);
-        names.into_iter().filter(differs).map(line).collect()
+        let warning = (self.nodes != theirs.nodes).then(|| NEW_NODES.to_owned());
+        let lines = names.into_iter().filter(differs).map(line);
+        lines.chain(warning).collect()
     }
 }
 
@@ -108,6 +110,9 @@ impl Digest {
             .collect()
     }
 }
+
+const NEW_NODES: &str = "start no new node until a reload has succeeded: this cluster would ignore \
+    it, and new nodes that are a majority of their file would form a second one";
 
 /// FNV-1a with 64 bits. Unlike the standard library's hasher, it gives the same value in every
 /// release.

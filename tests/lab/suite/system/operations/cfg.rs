@@ -30,6 +30,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [DebianCorosync] a_key_that_needs_a_restart_holds_up_no_reload,
         [DebianCorosync] the_log_goes_to_another_place_after_a_reload,
         [DebianCorosync] a_file_that_only_one_node_has_is_refused,
+        [DebianCorosync] a_refused_node_list_costs_no_quorum_and_warns_against_starting_its_new_nodes,
         [DebianCorosync] a_node_joins_after_a_reload_and_without_a_restart_of_the_others,
         [] a_new_cluster_key_reaches_all_nodes_and_is_there_after_a_restart,
         [] a_signal_reloads_too,
@@ -418,26 +419,44 @@ fn a_file_that_only_one_node_has_is_refused() {
     }
 }
 
+fn a_refused_node_list_costs_no_quorum_and_warns_against_starting_its_new_nodes() {
+    let mut cluster = Cluster::new(Spec {
+        flavour: Flavour::Ours,
+        nodes: 5,
+        ..Spec::with_quorum()
+    });
+    let [whole, _] = start_as_pair(&mut cluster);
+    cluster.wait_quorum(&[1, 2]);
+    cluster.node(1).edit_config(|_| whole);
+    assert_ne!(cfgtool(&cluster, 1, &["-R"]).0, Some(0));
+    for number in [1, 2] {
+        cluster
+            .node(number)
+            .wait_log("start no new node until a reload has succeeded");
+        assert!(cluster.metrics(number).contains("\ncorosync_quorate 1"));
+    }
+}
+
+/// Starts nodes 1 and 2 with files that list no others. Returns their whole files.
+fn start_as_pair(cluster: &mut Cluster) -> [String; 2] {
+    let whole = [1, 2].map(|number| {
+        let whole = fs::read_to_string(cluster.node(number).config()).expect("it has a file");
+        let third = whole
+            .find("\n[[nodelist.node]]\nnodeid = 3")
+            .expect("there is a third node");
+        cluster
+            .node(number)
+            .edit_config(|_| whole[..third].to_owned());
+        cluster.start_node(number);
+        whole
+    });
+    cluster.wait_ring(&[1, 2]);
+    whole
+}
+
 fn a_node_joins_after_a_reload_and_without_a_restart_of_the_others() {
     let mut cluster = Cluster::new(ours());
-    let whole: Vec<String> = [1, 2]
-        .map(|number| {
-            let mut before = String::new();
-            cluster.node(number).edit_config(|text| {
-                before.clone_from(&text);
-                let third = text
-                    .find("\n[[nodelist.node]]\nnodeid = 3")
-                    .expect("there are three nodes");
-                text[..third].to_owned()
-            });
-            before
-        })
-        .into();
-    for number in [1, 2] {
-        cluster.start_node(number);
-    }
-    cluster.wait_ring(&[1, 2]);
-    for (number, text) in (1..).zip(whole) {
+    for (number, text) in (1..).zip(start_as_pair(&mut cluster)) {
         cluster.node(number).edit_config(|_| text);
     }
     let (code, _, errors) = cfgtool(&cluster, 1, &["-R"]);
