@@ -413,12 +413,12 @@ impl<'a> Tally<'a> {
     /// - One node lists two more, which get copies of its file, and reach only each other. They
     ///   cannot tell that from a new cluster with one node down, so the old node has to give way.
     fn binding_files(&self) -> impl Iterator<Item = BindingFile<'a>> {
-        // An operator has said which votes to expect.
-        let is_waived = self.members.iter().any(|member| member.is_overridden)
-            || self.is_remembered && self.sets.iter().any(|set| set.force().is_some());
-        let members = if is_waived { &[] } else { &self.members[..] };
+        let is_forced = self.is_remembered && self.sets.iter().any(|set| set.force().is_some());
+        let members = if is_forced { &[] } else { &self.members[..] };
         let same_wishes = members.chunk_by(|one, next| one.wish == next.wish);
-        same_wishes.filter_map(|members| {
+        // An operator who has set votes has overruled only the files that were read before.
+        let in_use = same_wishes.filter(|members| members.iter().any(|it| !it.is_overridden));
+        in_use.filter_map(|members| {
             let wish = &members[0].wish;
             let obstacle = self.why_binding(wish)?;
             Some(BindingFile {

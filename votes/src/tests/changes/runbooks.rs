@@ -351,6 +351,14 @@ fn a_cluster_gives_way_to_new_nodes_that_could_found_another_with_a_reinstalled_
 }
 
 #[test]
+fn expected_votes_overrule_no_file_that_is_read_later() {
+    let mut cluster = Cluster::of(&options(2));
+    assert_eq!(cluster.send(&Change::Expected(2)), Ok(true));
+    cluster.start(&[2], &options(5));
+    assert!(!cluster.ring(&[1, 2]));
+}
+
+#[test]
 fn force_or_the_old_file_ends_the_wait_for_new_nodes() {
     for change in [Change::Expected(1), FORCE] {
         let mut cluster = Cluster::of(&options(1));
