@@ -448,7 +448,10 @@ impl<'a> Tally<'a> {
             .filter(has_never_joined)
             .map(|seat| seat.node)
             .collect();
-        let could_found = !wish.wait_for_all && count(file, may_found, Cast::Nothing).is_quorate();
+        // Nodes that have just started win no tie.
+        let reason = count(file, may_found, Cast::Nothing).reason;
+        let could_found =
+            !wish.wait_for_all && matches!(reason, Reason::Majority | Reason::TwoNode);
         (could_found && !new.is_empty()).then_some(Obstacle::NewNodesCouldWin(new))
     }
 

@@ -359,6 +359,18 @@ fn expected_votes_overrule_no_file_that_is_read_later() {
 }
 
 #[test]
+fn a_cluster_does_not_give_way_to_new_nodes_that_have_only_a_tie() {
+    let with_tie_breaker = |count| Options {
+        tie_breaker: Some(TieBreaker::Highest),
+        ..options(count)
+    };
+    let mut cluster = Cluster::of(&with_tie_breaker(2));
+    assert!(cluster.reload(&with_tie_breaker(4)));
+    cluster.start(&[3, 4], &with_tie_breaker(4));
+    assert!(!cluster.ring(&[3, 4]));
+}
+
+#[test]
 fn force_or_the_old_file_ends_the_wait_for_new_nodes() {
     for change in [Change::Expected(1), FORCE] {
         let mut cluster = Cluster::of(&options(1));
