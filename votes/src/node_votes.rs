@@ -357,23 +357,15 @@ impl NodeVotes {
     /// Why the votes of this node's file are not in force. `None` if they are, and before the first
     /// configuration.
     pub fn waiting(&self) -> Option<Obstacle> {
-        let state = self.vote_state.as_ref()?;
-        let wish = &self.own.wish;
-        if state
-            .member(self.own.node)
-            .is_some_and(|it| it.wish != *wish)
-        {
-            // The wish is on its way, and the command that has reloaded it is about to print this.
-            let mut after = state.clone();
-            if after
-                .apply(self.own.node, &Change::Wish(wish.clone()))
-                .is_ok()
-                && let Some(lost) = after.tally().lost_file()
-            {
-                return Some(lost.obstacle);
-            }
-        }
-        state.waiting(&wish.file)
+        self.vote_state.as_ref()?.waiting(&self.own.wish.file)
+    }
+
+    /// Whether a reload has yet to reach the verdict, so that [`Self::waiting`] is about to change.
+    pub fn is_reloading(&self) -> bool {
+        self.vote_state.as_ref().is_some_and(|state| {
+            let own = state.member(self.own.node);
+            state.is_force_ending() || own.is_some_and(|it| it.wish != self.own.wish)
+        })
     }
 
     fn remember(&mut self) {

@@ -112,6 +112,11 @@ impl VoteState {
         self.verdict
     }
 
+    /// Whether a reload is about to end force.
+    pub(crate) fn is_force_ending(&self) -> bool {
+        self.is_force_ending
+    }
+
     /// Whether the verdict is open: a quorum device has not voted in this configuration yet, and
     /// its vote would give quorum.
     pub fn is_pending(&self) -> bool {
@@ -162,6 +167,9 @@ impl VoteState {
     /// Why the votes of `file`, which is that of a member, are not in force. `None` if they are.
     pub fn waiting(&self, file: &VoterSet) -> Option<Obstacle> {
         let tally = self.tally();
+        if let Some(lost) = tally.lost_file() {
+            return Some(lost.obstacle);
+        }
         let latest = self.latest().ok()?;
         let nodes = |is_so: &dyn Fn(&VoteReport) -> bool| {
             tally

@@ -15,12 +15,20 @@ pub(crate) struct WaitReport {
     is_harmless: bool,
     /// When it is reported, if it has not been yet.
     due: Option<Instant>,
+    /// See [`NodeVotes::is_reloading`].
+    is_reloading: bool,
 }
 
 impl WaitReport {
     /// Records the present obstacle. Returns the event for one that is new and will not pass by
     /// itself.
     pub(super) fn update(&mut self, now: Instant, node: &NodeVotes) -> Option<NodeEvent> {
+        if node.is_reloading() {
+            // What is true now will not be in a moment, and tools wait for the outcome.
+            self.is_reloading = true;
+            return None;
+        }
+        self.is_reloading = false;
         let Some((state, obstacle)) = node.vote_state().zip(node.waiting()) else {
             *self = Self::default();
             return None;
@@ -33,6 +41,7 @@ impl WaitReport {
                 text: Some(text),
                 is_harmless: matches!(obstacle, Obstacle::NotJoined(_)),
                 due: Some(if may_pass { now + INSTALL_MAX } else { now }),
+                is_reloading: false,
             };
         }
         self.handle_timeout(now)
@@ -47,7 +56,12 @@ impl WaitReport {
         })
     }
 
-    /// When to call [`Self::handle_timeout`]. `Some` while a change is on its way.
+    /// Whether a change is on its way.
+    pub(crate) fn is_changing(&self) -> bool {
+        self.is_reloading || self.due.is_some()
+    }
+
+    /// When to call [`Self::handle_timeout`].
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         self.due
     }

@@ -297,10 +297,13 @@ fn invited_nodes_found_no_cluster_even_without_their_state_unless_all_nodes_are_
 }
 
 #[test]
-fn a_reload_that_will_end_quorum_says_so_before_its_wish_is_delivered() {
+fn a_reload_is_on_its_way_until_its_wish_is_delivered() {
     let mut cluster = Cluster::of(&options(1));
     let node = cluster.nodes.get_mut(&1).expect("it runs");
-    let _ = node.wish(&settings(&options(3)));
+    let wish = node.wish(&settings(&options(3)));
+    assert!(node.is_reloading());
+    node.apply(1, &wish).expect("it is taken");
+    assert!(!node.is_reloading());
     assert_eq!(node.waiting(), Some(Obstacle::NewNodesCouldWin(vec![2, 3])));
 }
 
@@ -356,6 +359,8 @@ fn expected_votes_overrule_no_file_that_is_read_later() {
     assert_eq!(cluster.send(&Change::Expected(2)), Ok(true));
     cluster.start(&[2], &options(5));
     assert!(!cluster.ring(&[1, 2]));
+    let obstacle = Obstacle::NewNodesCouldWin(vec![3, 4, 5]);
+    assert_eq!(cluster.nodes[&1].waiting(), Some(obstacle));
 }
 
 #[test]
