@@ -84,7 +84,7 @@ impl VoteStore {
     pub(super) fn restore(&mut self, mut history: VoteHistory) -> VoteHistory {
         self.spares_record = history != VoteHistory::FirstStart;
         match &mut history {
-            VoteHistory::Stored(votes) if votes.cluster.is_same(self.cluster) => {
+            VoteHistory::Stored(votes) if self.is_own(votes) => {
                 // With another node list, the ids may belong to other machines.
                 let has_same_nodes = votes.cluster.nodes == self.cluster.nodes;
                 self.former_holders = if has_same_nodes {
@@ -117,6 +117,14 @@ impl VoteStore {
             VoteHistory::FirstStart | VoteHistory::Unreadable => {}
         }
         history
+    }
+
+    /// Whether a record belongs to this cluster. With a new key, it must also fit the node list: an
+    /// edit that never took effect does not make a new cluster the old one.
+    fn is_own(&self, votes: &StoredVotes) -> bool {
+        let mut voters = votes.known.decided.iter().flat_map(|set| set.seats());
+        let fits = voters.all(|seat| self.listed.contains(&seat.node));
+        votes.cluster.is_same(self.cluster) && (fits || votes.cluster.key == self.cluster.key)
     }
 
     /// The key or the node list may have changed.
