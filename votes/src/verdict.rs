@@ -304,8 +304,14 @@ impl<'a> Tally<'a> {
     /// When its node dies, an administrator forces the other half. The node must not have quorum
     /// too if it then boots out of reach.
     fn without_early_tie(&self, verdict: Verdict) -> Verdict {
+        // corosync sees no tie if the files have been edited so that the members are a majority.
+        let is_listed_majority = |member: &&VoteReport| {
+            let is_member = |seat: &Seat| self.member(seat.node).is_some();
+            count(&member.wish.file, is_member, Cast::Nothing).reason == Reason::Majority
+        };
         let is_early = matches!(verdict.reason, Reason::TieWon { .. })
-            && !self.members.iter().any(|member| member.has_had_quorum);
+            && !self.members.iter().any(|member| member.has_had_quorum)
+            && !self.members.iter().all(is_listed_majority);
         if !is_early {
             return verdict;
         }

@@ -323,6 +323,17 @@ fn a_tie_breaker_that_boots_out_of_reach_has_no_quorum_beside_the_forced_half() 
 }
 
 #[test]
+fn the_tie_breaker_starts_with_a_file_in_which_its_half_is_a_majority() {
+    let with_tie_breaker = |count| Options {
+        tie_breaker: Some(TieBreaker::Lowest),
+        ..options(count)
+    };
+    let mut cluster = Cluster::of(&with_tie_breaker(4));
+    cluster.start(&[1, 2], &with_tie_breaker(3));
+    assert!(cluster.ring(&[1, 2]));
+}
+
+#[test]
 fn a_cluster_gives_way_to_new_nodes_that_could_found_another() {
     for (before, after) in [(1, 3), (2, 5), (1, 5)] {
         let mut cluster = Cluster::of(&options(before));
