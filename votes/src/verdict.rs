@@ -35,6 +35,19 @@ impl Verdict {
     pub const fn may_have_quorum(&self) -> bool {
         self.is_quorate() || self.device_decides
     }
+
+    /// The verdict if a file has to be won, too. The total stays that of the votes in force, so that
+    /// it is the sum of the members' votes in the tools.
+    fn also_by(self, file: Self) -> Self {
+        if !self.is_quorate() || file.is_quorate() {
+            return self;
+        }
+        Self {
+            total: self.total,
+            quorum: self.total + file.quorum.saturating_sub(file.total),
+            ..file
+        }
+    }
 }
 
 /// Why there is quorum, or why there is none.
@@ -388,15 +401,10 @@ impl<'a> Tally<'a> {
         // plain majority.
         let rank = |verdict: &Verdict| (verdict.is_quorate(), verdict.reason == Reason::Majority);
         let is_member = |seat: &Seat| self.member(seat.node).is_some();
-        let lost_files = self
-            .binding_files()
-            .map(|binding| count(binding.file, is_member, cast(binding.file)))
-            .filter(|verdict| !verdict.is_quorate());
         let worst = self
             .sets
             .iter()
             .map(|set| self.without_early_tie(self.count(set, cast(set))))
-            .chain(lost_files)
             .min_by_key(rank);
         let nobody = Verdict {
             reason: Reason::Nobody,
@@ -405,7 +413,10 @@ impl<'a> Tally<'a> {
             quorum: 1,
             device_decides: false,
         };
-        let verdict = worst.unwrap_or(nobody);
+        let by_files = self
+            .binding_files()
+            .map(|binding| count(binding.file, is_member, cast(binding.file)));
+        let verdict = by_files.fold(worst.unwrap_or(nobody), Verdict::also_by);
         self.awaited_votes().map_or(verdict, |missing| Verdict {
             reason: Reason::WaitingForAll { missing },
             ..verdict
@@ -538,21 +549,11 @@ impl<'a> Tally<'a> {
 
     /// The verdict of corosync after a restart, unless the absent nodes could have quorum.
     fn count_by_files(&self, set: &VoterSet, has: &dyn Fn(&Seat) -> bool, cast: Cast) -> Verdict {
-        let mut verdict = count_listed(set, has, cast);
-        for same_file in self
-            .members
+        let is_member = |seat: &Seat| self.member(seat.node).is_some();
+        self.members
             .chunk_by(|one, next| one.wish.file == next.wish.file)
-        {
-            if !verdict.is_quorate() {
-                break;
-            }
-            verdict = count(
-                &same_file[0].wish.file,
-                |seat| self.member(seat.node).is_some(),
-                cast,
-            );
-        }
-        verdict
+            .map(|same_file| count(&same_file[0].wish.file, is_member, cast))
+            .fold(count_listed(set, has, cast), Verdict::also_by)
     }
 
     /// Whether the machines that are absent could win `set`, with the quorum device.

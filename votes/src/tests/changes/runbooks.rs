@@ -275,6 +275,18 @@ fn a_pair_that_is_cut_has_one_side_once_two_node_is_taken_out() {
 }
 
 #[test]
+fn the_total_is_that_of_the_votes_in_force_whichever_file_decides() {
+    let mut cluster = Cluster::of(&pair());
+    cluster.ring(&[1]);
+    assert_eq!(cluster.send(&Change::Votes { node: 1, votes: 3 }), Ok(true));
+    assert!(!cluster.reload(&options(3)));
+    let Verdict { total, quorum, .. } = cluster.state().verdict();
+    let counted = cluster.nodes[&1].counted_set();
+    assert_eq!(counted.seat(1).map(|seat| seat.votes), Some(total));
+    assert_eq!(quorum, total + 1);
+}
+
+#[test]
 fn a_founder_that_has_never_started_counts_among_the_new_nodes() {
     let mut cluster = Cluster::blank(&options(3));
     assert!(cluster.ring(&[1, 2]) && !cluster.reload(&options(5)));
