@@ -142,8 +142,7 @@ impl Testbed {
             let ids: BTreeSet<_> = members.iter().map(|&host| site.id(host)).collect();
             let mut verdicts = BTreeSet::new();
             for host in members {
-                let history = self.watchers[&host].history();
-                let last = history.iter().rfind(|it| it.kind == "quorum");
+                let last = self.view(host);
                 let Some(view) = last.filter(|view| view.members == ids) else {
                     return Err(format!("{} should see {ids:?}: {last:?}", letter(host)));
                 };
@@ -156,6 +155,27 @@ impl Testbed {
             }
         }
         Ok(latest_ns)
+    }
+
+    /// Whether a daemon has a member that its file does not list.
+    pub(super) fn has_removed_member(&self, site: &Site) -> bool {
+        site.active().into_iter().any(|host| {
+            let listed: BTreeSet<u32> = site.file(host).ids.values().copied().collect();
+            self.view(host)
+                .is_some_and(|view| !view.members.is_subset(&listed))
+        })
+    }
+
+    /// The number of rings that have quorum.
+    pub(super) fn quorate_rings(&self, site: &Site) -> usize {
+        let views = site.active().into_iter().filter_map(|host| self.view(host));
+        let quorate = views.filter(|view| view.quorate == Some(true));
+        BTreeSet::from_iter(quorate.map(|view| (view.ring, &view.members))).len()
+    }
+
+    fn view(&self, host: NodeNumber) -> Option<&Callback> {
+        let history = self.watchers[&host].history();
+        history.iter().rfind(|it| it.kind == "quorum")
     }
 
     pub(super) fn logs(&self) -> String {

@@ -300,11 +300,29 @@ impl<'a> Player<'a> {
             self.theirs
                 .check_alive(&self.site)
                 .map_err(Ending::NoReference)?;
-            let result = self.look(since_ns);
-            if result.is_ok() || Instant::now() >= deadline {
-                return result;
+            match self.look(since_ns) {
+                Err(_) if Instant::now() < deadline => thread::sleep(LOOK_PERIOD),
+                Err(Ending::Worse(..)) if self.ours.has_removed_member(&self.site) => {
+                    return Err(self.end_with_removed_member());
+                }
+                result => return result,
             }
-            thread::sleep(LOOK_PERIOD);
+        }
+    }
+
+    /// Our daemon admits a removed host that still has its vote, and corosync does not. The rings
+    /// differ from now on, so only their quorum is compared, for the last time.
+    fn end_with_removed_member(&mut self) -> Ending {
+        let [ours, theirs] = [&self.ours, &self.theirs].map(|it| it.quorate_rings(&self.site));
+        let details =
+            format!("a removed host is a member; rings with quorum: {ours}, corosync {theirs}");
+        if ours > theirs.max(1) {
+            Ending::Worse(Symptom::SplitBrain, details)
+        } else if ours == 0 && theirs > 0 {
+            Ending::Worse(Symptom::NoQuorum, details)
+        } else {
+            self.trial.remarks.push(format!("ends when {details}"));
+            Ending::Holds
         }
     }
 
