@@ -345,9 +345,10 @@ impl<'a> Tally<'a> {
             .iter()
             .any(|member| member.given_votes.is_some())
             && verdict.total > file.expected() / 2;
-        !verdict.is_quorate()
-            && (is_given_enough || self.count_by_id(file).is_quorate())
-            && (!waits || self.has_all(file))
+        // It also counts a node that returns, without expecting its votes again.
+        let by_id = self.count_by_id(file);
+        let has_enough = by_id.is_quorate() || by_id.total > verdict.expected / 2;
+        !verdict.is_quorate() && (is_given_enough || has_enough) && (!waits || self.has_all(file))
     }
 
     /// Whether each node id of `set` is that of a member.
