@@ -530,11 +530,21 @@ impl<'a> Tally<'a> {
                 || held.binary_search(&seat.node).is_ok()
                 || stand_ins.values().any(|node| *node == seat.node)
         };
-        let by_files = || self.count_by_files(set, &has, cast);
-        if set.adjustment().is_some() && !self.is_remembered {
-            return by_files();
-        }
+        let by_files = || self.with_files(count_listed(set, &has, cast), cast);
         let verdict = count(&set.adjusted(), has, cast);
+        if set.adjustment().is_some() && !self.is_remembered {
+            // Without force, the adjusted votes still prove that no other nodes have quorum.
+            let listed = by_files();
+            let is_exclusive = set.force().is_none() && self.with_files(verdict, cast).is_quorate();
+            if listed.is_quorate() || !is_exclusive {
+                return listed;
+            }
+            return Verdict {
+                reason: verdict.reason,
+                quorum: listed.total,
+                ..listed
+            };
+        }
         // An operator who has made quorum harder to get means it.
         let is_meant = set.force().is_none() && self.members.iter().all(|it| it.is_overridden);
         if verdict.is_quorate() || is_meant {
@@ -548,13 +558,13 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// The verdict of corosync after a restart, unless the absent nodes could have quorum.
-    fn count_by_files(&self, set: &VoterSet, has: &dyn Fn(&Seat) -> bool, cast: Cast) -> Verdict {
+    /// The verdict if the members have to win their files, too, as with corosync after a restart.
+    fn with_files(&self, verdict: Verdict, cast: Cast) -> Verdict {
         let is_member = |seat: &Seat| self.member(seat.node).is_some();
         self.members
             .chunk_by(|one, next| one.wish.file == next.wish.file)
             .map(|same_file| count(&same_file[0].wish.file, is_member, cast))
-            .fold(count_listed(set, has, cast), Verdict::also_by)
+            .fold(verdict, Verdict::also_by)
     }
 
     /// Whether the machines that are absent could win `set`, with the quorum device.

@@ -129,6 +129,17 @@ fn another_majority_has_quorum_when_the_forced_node_fails() {
 }
 
 #[test]
+fn the_last_men_start_with_a_file_in_which_they_are_a_majority() {
+    let mut cluster = Cluster::of(&options(4));
+    cluster.ring(&[1, 2, 4]);
+    assert_eq!(cluster.send(&Change::Shrink), Ok(true));
+    cluster.start(&[1, 2], &options(4));
+    assert!(!cluster.ring(&[1, 2]), "as with corosync");
+    cluster.start(&[1, 2], &options(3));
+    assert!(cluster.ring(&[1, 2]));
+}
+
+#[test]
 fn the_device_keeps_its_vote_for_its_return() {
     let mut cluster = Cluster::of(&with_device());
     assert_eq!(cluster.send(&Change::Expected(2)), Ok(true));
