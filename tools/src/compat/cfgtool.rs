@@ -206,11 +206,7 @@ fn addresses(daemon: &Daemon, nodeid: &str, json: bool) -> Result<u8, Failure> {
 fn reload(daemon: &Daemon) -> Result<u8, Failure> {
     let cfg = connect(daemon)?;
     writeln!(io::stdout(), "Reloading corosync.conf...")?;
-    if let Ok(Some(force)) = daemon
-        .cmap()
-        .and_then(|map| crate::node_list::text(&map, "runtime.quorum.forced"))
-        && !force.is_empty()
-    {
+    if let Some(force) = state(daemon, "runtime.quorum.forced") {
         crate::say(&format!("Before this reload: {force}"));
     }
     cfg.reload().map_err(|error| {
@@ -236,8 +232,17 @@ fn reload(daemon: &Daemon) -> Result<u8, Failure> {
     {
         crate::say(&format!("The new votes are not in effect yet: {waiting}"));
     }
+    if let Some(tie) = state(daemon, "runtime.quorum.lost_tie") {
+        crate::say(&format!("No quorum: {tie}"));
+    }
     writeln!(io::stdout(), "Done")?;
     Ok(0)
+}
+
+/// The text of a key, if it can be read and is not empty.
+fn state(daemon: &Daemon, key: &str) -> Option<String> {
+    let text = crate::node_list::text(&daemon.cmap().ok()?, key).ok()?;
+    text.filter(|text| !text.is_empty())
 }
 
 fn reopen(daemon: &Daemon) -> Result<u8, Failure> {
