@@ -72,12 +72,18 @@ impl History {
                 rule.witnesses.extend(members);
             }
         }
-        // `-e` and `-v` end with a restart or a reload, and do not bind absent nodes.
-        if !partition.file.has(Feature::LastManStanding) {
-            self.rules.push(Rule::of(&partition.file));
+        if partition.file.has(Feature::LastManStanding) {
+            self.informed.extend(members);
+        } else {
+            // `-e` and `-v` end with a restart or a reload, and do not bind absent nodes.
+            let listed = Rule::of(&partition.file);
+            // Force tells a new state directory nothing of what the absent nodes have decided.
+            if partition.theirs.expected >= listed.total() {
+                self.informed.extend(members);
+            }
+            self.rules.push(listed);
         }
         self.rules.push(current);
-        self.informed.extend(members);
     }
 
     /// Why the members cannot rule out that absent nodes have quorum.
