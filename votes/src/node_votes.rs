@@ -169,6 +169,7 @@ impl NodeVotes {
             machine: Machine { disk, ..machine },
             may_found,
             is_joining,
+            has_new_key: false,
             is_waiting: wish.waits_for_all(&known),
             known,
             wish,
@@ -186,6 +187,11 @@ impl NodeVotes {
             vote_state: None,
             expected_max,
         }
+    }
+
+    /// The stored votes were written under another cluster key. Call it before the first ring.
+    pub fn note_new_key(&mut self) {
+        self.own.has_new_key = true;
     }
 
     /// The node's settings.

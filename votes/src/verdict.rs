@@ -714,8 +714,9 @@ impl<'a> Tally<'a> {
             || self.could_found_anew(set)
     }
 
-    /// Whether all listed nodes are present, and those with new state directories have quorum by
-    /// their files. They would have it without the other members, so waiting prevents nothing.
+    /// Whether all listed nodes are present, and those with new state directories or a new key have
+    /// quorum by their files. They would have it without the other members, or have left the nodes
+    /// with the old key behind, so waiting prevents nothing.
     fn could_found_anew(&self, set: &VoterSet) -> bool {
         let is_new = |member: &VoteReport| {
             let mut holders = set.seats().iter().filter_map(|seat| seat.holder);
@@ -724,6 +725,7 @@ impl<'a> Tally<'a> {
                 .seat(member.node)
                 .is_some_and(|seat| seat.holder.is_none());
             self.seat_of(set, member).is_none() && (is_reinstalled || is_first_visit)
+                || member.has_new_key
         };
         let has = |seat: &Seat| self.member(seat.node).is_some_and(is_new);
         self.members.iter().all(|member| {

@@ -20,6 +20,9 @@ pub struct VoteReport {
     /// It was added to an existing cluster, and had not met it when it started. So it is certain
     /// that the cluster is not new.
     pub is_joining: bool,
+    /// It has started with another cluster key than before, so this may be a new cluster on the
+    /// same machines. That is settled when a ring with quorum has nothing left to decide.
+    pub has_new_key: bool,
     /// The voter sets that it knows.
     pub known: KnownSets,
     /// What its configuration file asks for.

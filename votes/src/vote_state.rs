@@ -409,6 +409,11 @@ impl VoteState {
         {
             self.verdict = self.tally().verdict();
         }
+        if quorate && self.known.pending.is_empty() {
+            self.members
+                .iter_mut()
+                .for_each(|it| it.has_new_key = false);
+        }
         // `pvecm delnode` forces quorum, removes the dead nodes from the file, and reloads.
         if self.is_force_ending && has_one_file && self.proposal().is_none() {
             self.end_force();

@@ -90,11 +90,12 @@ impl VoteExchange {
         if mutant!(RestartForgetsToWait) {
             settings.wait_for_all = false;
         }
-        self.node = NodeVotes::new(
-            settings,
-            self.store.restore(history),
-            self.node.own().machine,
-        );
+        let history = self.store.restore(history);
+        let has_new_key = self.store.has_other_key(&history);
+        self.node = NodeVotes::new(settings, history, self.node.own().machine);
+        if has_new_key {
+            self.node.note_new_key();
+        }
     }
 
     /// This node's file has these votes now.

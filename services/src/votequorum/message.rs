@@ -154,6 +154,7 @@ mod tests {
                     given_votes: Some(5),
                     may_found: true,
                     is_joining: false,
+                    has_new_key: false,
                     has_had_quorum: false,
                     known: KnownSets {
                         is_remembered: true,
@@ -336,13 +337,14 @@ mod tests {
                 &mut device.casts,
                 &mut device.master_wins,
                 &mut report.has_had_quorum,
+                &mut report.has_new_key,
             ];
             for (at, flag) in flags.into_iter().enumerate() {
                 *flag = at == index;
             }
             part.encode()
         };
-        samples::check_bytes("wire/votes-sync", &[], (0..12).map(with_flag), |bytes| {
+        samples::check_bytes("wire/votes-sync", &[], (0..13).map(with_flag), |bytes| {
             Some(SyncPart::decode(bytes).ok()?.encode().into())
         });
         let question = inquiry::question(&ring());

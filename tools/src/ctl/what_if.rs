@@ -358,6 +358,7 @@ impl<'a> Polling<'a> {
             }),
             may_found: has_vote,
             is_joining: false,
+            has_new_key: false,
             known: self.known.clone(),
             wish: Wish {
                 file: Arc::clone(&self.file),

@@ -119,6 +119,11 @@ impl VoteStore {
         history
     }
 
+    /// Whether there is a record that was written under another cluster key.
+    pub(super) fn has_other_key(&self, history: &VoteHistory) -> bool {
+        matches!(history, VoteHistory::Stored(votes) if votes.cluster.key != self.cluster.key)
+    }
+
     /// Whether a record belongs to this cluster. With a new key, it must also fit the node list: an
     /// edit that never took effect does not make a new cluster the old one.
     fn is_own(&self, votes: &StoredVotes) -> bool {

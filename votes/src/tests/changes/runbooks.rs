@@ -218,6 +218,25 @@ fn a_reinstalled_node_and_one_that_never_ran_count_when_all_are_there() {
 }
 
 #[test]
+fn a_new_cluster_does_not_wait_for_a_lost_directory_of_the_old_one() {
+    let old = Options {
+        tie_breaker: Some(TieBreaker::Lowest),
+        ..options(2)
+    };
+    for has_new_key in [false, true] {
+        let mut cluster = Cluster::of(&old);
+        cluster.reinstall(1, &options(2));
+        cluster.start(&[2], &options(2));
+        if has_new_key {
+            cluster.nodes.get_mut(&2).expect("it runs").note_new_key();
+        }
+        assert_eq!(cluster.ring(&[1, 2]), has_new_key);
+        assert_eq!(cluster.waiting().is_none(), has_new_key);
+        assert!(!cluster.nodes[&2].own().has_new_key);
+    }
+}
+
+#[test]
 fn a_reinstalled_node_counts_beside_half_of_the_votes() {
     let mut cluster = Cluster::of(&options(4));
     cluster.reinstall(3, &options(4));
