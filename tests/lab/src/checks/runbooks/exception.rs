@@ -72,17 +72,15 @@ impl History {
                 rule.witnesses.extend(members);
             }
         }
-        if partition.file.has(Feature::LastManStanding) {
+        // Votes that were set at run time end with a restart, and do not bind absent nodes.
+        let listed = Rule::of(&partition.file);
+        // Force tells a new state directory nothing of what the absent nodes have decided.
+        let is_forced = partition.theirs.expected < listed.total()
+            && !partition.file.has(Feature::LastManStanding);
+        if !is_forced {
             self.informed.extend(members);
-        } else {
-            // `-e` and `-v` end with a restart or a reload, and do not bind absent nodes.
-            let listed = Rule::of(&partition.file);
-            // Force tells a new state directory nothing of what the absent nodes have decided.
-            if partition.theirs.expected >= listed.total() {
-                self.informed.extend(members);
-            }
-            self.rules.push(listed);
         }
+        self.rules.push(listed);
         self.rules.push(current);
     }
 
