@@ -11,8 +11,8 @@ use std::{
 use protocol::mutant;
 
 use crate::{
-    Change, Device, DiskId, Force, KnownSets, Machine, Obstacle, Refusal, Settings, Verdict,
-    VoteReport, VoteState, VoterSet, Wish, evaluate,
+    Change, Device, DiskId, Force, KnownSets, Machine, Obstacle, Reason, Refusal, Settings,
+    Verdict, VoteReport, VoteState, VoterSet, Wish, evaluate,
 };
 
 /// One node's state of votes.
@@ -363,7 +363,14 @@ impl NodeVotes {
     /// Why the votes of this node's file are not in force. `None` if they are, and before the first
     /// configuration.
     pub fn waiting(&self) -> Option<Obstacle> {
-        self.vote_state.as_ref()?.waiting(&self.own.wish.file)
+        let state = self.vote_state.as_ref()?;
+        // corosync may notice a failure only after the window, and keep quorum then.
+        let has_missed_window = self.settings.last_man_standing.is_some()
+            && self.own.has_had_quorum
+            && matches!(state.verdict().reason, Reason::TooFew { .. });
+        state
+            .waiting(&self.own.wish.file)
+            .or(has_missed_window.then_some(Obstacle::NoQuorum))
     }
 
     /// Whether a reload has yet to reach the verdict, so that [`Self::waiting`] is about to change.

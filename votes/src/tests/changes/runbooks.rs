@@ -140,6 +140,16 @@ fn the_last_men_start_with_a_file_in_which_they_are_a_majority() {
 }
 
 #[test]
+fn failures_within_the_window_of_last_man_standing_leave_a_way_out() {
+    let mut cluster = Cluster::of(&Options {
+        last_man_standing: true,
+        ..options(4)
+    });
+    assert!(cluster.ring(&[1, 2, 3]) && !cluster.ring(&[1, 2]));
+    assert_eq!(cluster.waiting(), Some(Obstacle::NoQuorum));
+}
+
+#[test]
 fn the_device_keeps_its_vote_for_its_return() {
     let mut cluster = Cluster::of(&with_device());
     assert_eq!(cluster.send(&Change::Expected(2)), Ok(true));

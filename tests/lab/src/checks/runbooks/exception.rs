@@ -26,6 +26,9 @@ pub enum Exception {
     /// They have half of the votes and the lowest id. corosync passes that privilege on when the
     /// node fails, without its knowledge.
     TieBreaker,
+    /// They have at least half of the votes, and have failed within the window of
+    /// `last_man_standing`. corosync notices that later, and has dropped the first of them by then.
+    WithinWindow,
 }
 
 /// The ways of counting votes that a cluster has used.
@@ -93,8 +96,12 @@ impl History {
         }
         let Partition { members, file, .. } = partition;
         let loses_tie = file.has(Feature::AutoTieBreaker) && Rule::of(file).is_won_without(members);
+        let has_lost_half = |rule: &Rule| 2 * rule.votes_outside(members) >= rule.total();
+        let is_too_soon =
+            file.has(Feature::LastManStanding) && self.rules.last().is_some_and(has_lost_half);
         self.exception(members, file)
             .or(loses_tie.then_some(Exception::TieBreaker))
+            .or(is_too_soon.then_some(Exception::WithinWindow))
     }
 
     /// The same for members that count by this file.
