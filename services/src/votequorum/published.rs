@@ -165,23 +165,6 @@ impl Published<'_> {
         nodes
     }
 
-    /// The votes of the device in the total that tools show. After the end of force, a ring with
-    /// quorum is counted by its file.
-    fn device_votes(&self) -> u32 {
-        let node = self.votes.node();
-        let is_forgotten = node
-            .vote_state()
-            .map(VoteState::known)
-            .is_some_and(|known| {
-                !known.is_remembered && known.sets().any(|set| set.adjustment().is_some())
-            });
-        if is_forgotten && node.count().is_quorate() {
-            node.settings().voter_set.rules().device_votes
-        } else {
-            node.counted_set().rules().device_votes
-        }
-    }
-
     /// Publishes why the last request of a client was refused.
     pub(super) fn write_refusal(&self, reason: &str, map: &mut Map) {
         let node = self.votes.node();
@@ -254,7 +237,7 @@ impl Published<'_> {
         }
         let force = node.own().known.force().map(QuorumForce::from);
         map.set(FORCED, force.map(QuorumForce::warning).unwrap_or_default());
-        map.set(DEVICE_VOTES, self.device_votes());
+        map.set(DEVICE_VOTES, node.counted_set().rules().device_votes);
         map.set(QUORATE, u8::from(announced.is_quorate));
         if let Some(vote_state) = node.vote_state() {
             let verdict = vote_state.verdict();
