@@ -39,13 +39,15 @@ impl Verdict {
     /// The verdict if a file has to be won, too. The total stays that of the votes in force, so that
     /// it is the sum of the members' votes in the tools.
     fn also_by(self, file: Self) -> Self {
-        if !self.is_quorate() || file.is_quorate() {
+        if !self.is_quorate() {
             return self;
         }
+        let needed = (self.total + file.quorum).saturating_sub(file.total);
         Self {
-            total: self.total,
-            quorum: self.total + file.quorum.saturating_sub(file.total),
-            ..file
+            reason: if file.is_quorate() { self } else { file }.reason,
+            expected: self.expected.max(file.expected),
+            quorum: self.quorum.max(needed),
+            ..self
         }
     }
 }
