@@ -306,7 +306,7 @@ fn a_node_that_could_win_with_the_device_is_not_replaced_behind_its_back() {
     story.expect([Ring::quorate(&[1])]);
     story.stop_device(&[1]);
     story.stop(&[1]);
-    story.write(THREE, &three);
+    story.write(&[1, 3], &three);
     story.start(&[1, 3]);
     story.start_device(&[1, 3]);
     story.expect([Ring::quorate(&[1, 3])]);
@@ -324,10 +324,13 @@ fn a_node_that_could_win_with_the_device_is_not_replaced_behind_its_back() {
     for answer in answers {
         answer.refused("force");
     }
+    story.stop_device(&[2]);
+    story.stop(&[2]);
+    story.write(&[2], &three);
     story.heal();
-    // The stand-in votes for any ring, so it must not run on both sides before they have merged.
+    story.start(&[2]);
     story.expect([Ring::of(THREE)]);
-    story.start_device(&[1, 3]);
+    story.start_device(THREE);
     story.expect_whole(THREE);
 }
 
