@@ -149,8 +149,14 @@ fn add_up(timeline: &Timeline<'_>, problem: &Problem, spans: &[Span<'_>]) -> Vec
             *size = row.what.members().len().min(*size);
         }
     }
+    // Of two halves, one may have been fenced.
+    let has_survived = |node: u32| {
+        !spans
+            .iter()
+            .any(|it| it.row.node == node && it.is_cut_short)
+    };
     let witnesses = smallest_ring.keys().rev();
-    let witness = witnesses.max_by_key(|node| smallest_ring[node]);
+    let witness = witnesses.max_by_key(|node| (smallest_ring[node], has_survived(**node)));
     let mut impacts = Vec::new();
     for span in spans {
         let kind = match span.row.kind() {

@@ -227,6 +227,20 @@ fn the_reboot_of_a_fenced_node_is_not_taken_for_the_cause() {
 }
 
 #[test]
+fn the_survivor_of_a_split_pair_tells_who_was_missing() {
+    for (fenced, survivor) in [(1, 2), (2, 1)] {
+        let mut cluster = Cluster::new(2);
+        cluster.lose(10.0, &[1], &[2], PeerLoss::Silent);
+        cluster.lose(10.0, &[2], &[1], PeerLoss::Silent);
+        cluster.start(fenced, 70.0, PreviousRun::Crashed, Some(20.0));
+        cluster.heal(71.0);
+        let story = format!("{:?}", diagnose(&cluster.facts(survivor)).incidents);
+        let loss = format!("the ring of node {survivor} was without node {fenced}");
+        assert!(story.contains(&loss), "{story}");
+    }
+}
+
+#[test]
 fn force_is_advised_only_if_the_absent_nodes_were_fenced() {
     let mut cluster = Cluster::new(3);
     cluster.lose(10.0, &[1, 2], &[3], PeerLoss::Silent);
