@@ -23,20 +23,24 @@ impl WaitReport {
     /// Records the present obstacle. Returns the event for one that is new and will not pass by
     /// itself.
     pub(super) fn update(&mut self, now: Instant, node: &NodeVotes) -> Option<NodeEvent> {
-        if node.is_reloading() {
+        let obstacle = node.waiting();
+        // Every change passes through differing files and unfinished writes. They may last, too.
+        let may_pass = matches!(
+            obstacle,
+            Some(Obstacle::NotStored(_) | Obstacle::FilesDiffer(_))
+        );
+        if node.is_reloading() && !may_pass {
             // What is true now will not be in a moment, and tools wait for the outcome.
             self.is_reloading = true;
             return None;
         }
         self.is_reloading = false;
-        let Some((state, obstacle)) = node.vote_state().zip(node.waiting()) else {
+        let Some((state, obstacle)) = node.vote_state().zip(obstacle) else {
             *self = Self::default();
             return None;
         };
         let text = votes::advice::explain(state, &obstacle);
         if self.text.as_ref() != Some(&text) {
-            // Every change passes through differing files and unfinished writes.
-            let may_pass = matches!(obstacle, Obstacle::NotStored(_) | Obstacle::FilesDiffer(_));
             *self = Self {
                 text: Some(text),
                 is_harmless: matches!(obstacle, Obstacle::NotJoined(_)),
@@ -72,5 +76,43 @@ impl WaitReport {
             Some(_) => None,
             None => self.text.as_deref(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use votes::{Change, DiskId, Force, Machine, Options, VoteHistory, Voter};
+
+    use super::*;
+
+    #[test]
+    fn a_reload_that_ends_force_names_the_disk_that_holds_it_up() {
+        let file = |count| {
+            let options = Options {
+                node: 1,
+                nodes: (1..=count).map(|node| Voter { node, votes: 1 }).collect(),
+                ..Options::default()
+            };
+            options.check().expect("options that fit").0
+        };
+        let machine = Machine {
+            disk: DiskId(1),
+            address: 1,
+        };
+        let mut node = NodeVotes::new(file(3), VoteHistory::FirstStart, machine);
+        node.assemble(vec![node.vote_report()]);
+        let force = Change::Force(Force::Temporary);
+        node.apply(1, &force).expect("it is taken");
+        for change in [node.wish(&file(2)), Change::Reloaded] {
+            node.apply(1, &change).expect("it is taken");
+        }
+        assert!(node.is_reloading());
+
+        let mut wait = WaitReport::default();
+        wait.update(Instant::ZERO, &node);
+        assert!(wait.is_changing());
+        wait.handle_timeout(Instant::ZERO + INSTALL_MAX);
+        assert!(!wait.is_changing());
+        assert!(wait.reported().is_some_and(|it| it.contains("not stored")));
     }
 }
