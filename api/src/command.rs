@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 /// After an [`Error`](super::Error), nothing has changed, unless its kind is
 /// [`OutcomeUnknown`](super::ErrorKind::OutcomeUnknown). The exceptions are `Restart` and
 /// `ExpectPause`: after [`Failed`](super::ErrorKind::Failed) or [`Busy`](super::ErrorKind::Busy),
-/// the ring may still deliver them.
+/// the ring may still deliver them. And the file that a refused `Reload` has read can cost quorum.
 ///
 /// A command needs the right [`Manage`](super::Right::Manage), unless it is only for root. After a
 /// success, [`NodeState`](super::NodeState) shows what is not in effect yet: `removal_waits_for`,

@@ -152,6 +152,12 @@ impl Changes {
         self.check_invariants();
     }
 
+    /// Whether the round in progress has this check, and no proposal.
+    pub(crate) fn is_reload(&self, check: CheckId) -> bool {
+        let round = self.round.as_ref();
+        round.is_some_and(|round| round.check() == check && round.proposal().is_none())
+    }
+
     /// The daemon has checked the configuration. `votes_objection`: why its votes cannot take
     /// effect in this ring.
     pub(crate) fn handle_checked(
@@ -167,7 +173,7 @@ impl Changes {
             Checked::Good(new) => {
                 objection_to_move(&dependents.dlm, &self.addresses, &new.addresses)
             }
-            Checked::Bad(_) => None,
+            Checked::Bad(_) | Checked::Inapplicable(..) => None,
         };
         let checked = objection.map_or(checked, |line| Checked::Bad(vec![line]));
         if let Some(round) = &mut self.round {

@@ -597,13 +597,13 @@ impl Services {
 
     /// This node's configuration was checked.
     pub(crate) fn handle_checked(&mut self, check: CheckId, checked: Checked, out: &mut Outbox) {
-        let obstacle = match (&checked, self.votes()) {
-            (Checked::Good(settings), Some(votes)) => settings
-                .quorum
-                .as_ref()
-                .and_then(|quorum| votes.objection(quorum)),
-            _ => None,
-        };
+        let mut obstacle = None;
+        if let Some((votequorum, quorum)) = self.votequorum.as_ref().zip(checked.votes()) {
+            obstacle = self.votes().and_then(|votes| votes.objection(quorum));
+            if self.changes.is_reload(check) {
+                votequorum.handle_read(quorum, out);
+            }
+        }
         self.changes
             .handle_checked(check, checked, obstacle, &self.dependents(), out);
     }

@@ -176,6 +176,13 @@ impl Votequorum {
         self.gate.holders_mut().expect_length(length);
     }
 
+    /// A reload has found these votes in this node's file, and may yet be refused.
+    pub(crate) fn handle_read(&self, quorum: &Settings, out: &mut Outbox) {
+        if let Some(change) = self.votes.node().read(quorum) {
+            self.gate.route().change(change, out);
+        }
+    }
+
     /// This node's file has these votes now, although the rest of it may apply later.
     pub(crate) fn wish(&mut self, now: Instant, quorum: &Settings, out: &mut Outbox) {
         self.votes.wish(now, quorum, self.gate.route(), out);

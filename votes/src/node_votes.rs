@@ -173,6 +173,7 @@ impl NodeVotes {
             is_waiting: wish.waits_for_all(&known),
             known,
             wish,
+            unapplied: None,
             is_overridden: false,
             given_votes: None,
             quorate: false,
@@ -334,6 +335,21 @@ impl NodeVotes {
         self.own
             .set_wish(Wish::of(settings), &self.own.known.clone());
         Change::Wish(self.own.wish.clone())
+    }
+
+    /// A reload has found these votes in the node's file. The caller sends the returned change to all
+    /// members, before its answer to the reload. If the configuration ends first, so does the reload.
+    #[must_use]
+    pub fn read(&self, settings: &Settings) -> Option<Change> {
+        let mut wish = Wish::of(settings);
+        // This file is refused in order to keep quorum. So only the nodes that it adds are feared,
+        // and not that the absent voters lose their state directories, too.
+        if self.device_obstacle(settings).is_some() {
+            let voters = self.voter_set().seats().iter().map(|seat| seat.node);
+            wish.invited.extend(voters);
+        }
+        let last = self.own.unapplied.as_ref().unwrap_or(&self.own.wish);
+        (wish != *last).then_some(Change::Read(wish))
     }
 
     /// Why a file with these settings would cost the vote of corosync-qdevice while quorum depends on

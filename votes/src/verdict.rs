@@ -426,8 +426,9 @@ impl<'a> Tally<'a> {
         })
     }
 
-    /// The members' files that count at once, as all files do with corosync. Other changes wait, and
-    /// the old voter set keeps quorum exclusive meanwhile. It cannot do that in two cases:
+    /// The members' files that count as soon as they are read, as all files do with corosync. Other
+    /// changes wait, and the old voter set keeps quorum exclusive meanwhile. It cannot do that in two
+    /// cases:
     ///
     /// - It has `two_node`, and the file has not. The other node may be running alone.
     /// - One node lists two more, which get copies of its file, and reach only each other. They
@@ -435,11 +436,11 @@ impl<'a> Tally<'a> {
     fn binding_files(&self) -> impl Iterator<Item = BindingFile<'a>> {
         let is_forced = self.is_remembered && self.sets.iter().any(|set| set.force().is_some());
         let members = if is_forced { &[] } else { &self.members[..] };
-        let same_wishes = members.chunk_by(|one, next| one.wish == next.wish);
-        // An operator who has set votes has overruled only the files that were read before.
-        let in_use = same_wishes.filter(|members| members.iter().any(|it| !it.is_overridden));
-        in_use.filter_map(|members| {
-            let wish = &members[0].wish;
+        let in_use = members.iter().filter(|member| !member.is_overridden);
+        let mut wishes: Vec<&Wish> = in_use.map(|member| &member.wish).collect();
+        wishes.extend(members.iter().flat_map(|member| &member.unapplied));
+        wishes.dedup();
+        wishes.into_iter().filter_map(|wish| {
             let obstacle = self.why_binding(wish)?;
             Some(BindingFile {
                 file: &wish.file,

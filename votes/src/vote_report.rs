@@ -27,6 +27,9 @@ pub struct VoteReport {
     pub known: KnownSets,
     /// What its configuration file asks for.
     pub wish: Wish,
+    /// What the file asked for when a reload last read it, if that is not in use. New nodes may get
+    /// copies of the file even if the reload is refused.
+    pub unapplied: Option<Wish>,
     /// An operator has set votes since the node has read its file.
     pub is_overridden: bool,
     /// The votes that an operator has given to this node since then.
@@ -50,7 +53,14 @@ impl VoteReport {
         self.is_waiting &= wish.waits_for_all(known);
         self.is_overridden = false;
         self.given_votes = None;
+        self.unapplied = None;
         self.wish = wish;
+    }
+
+    /// An operator has set votes. That overrules the files that were read before.
+    pub(crate) fn overrule_files(&mut self) {
+        self.is_overridden = true;
+        self.unapplied = None;
     }
 
     /// The seat that `set` has given to this node's state directory. The node may have another id

@@ -43,6 +43,8 @@ pub enum Change {
     CancelWaitForAll,
     /// The sender leaves.
     Leaving,
+    /// A reload has read the sender's file. It may yet be refused.
+    Read(Wish),
 }
 
 /// The votes of one configuration. All its members have the same value.
@@ -234,6 +236,7 @@ impl VoteState {
                 member.set_wish(wish.clone(), &self.known);
                 share_files(&mut self.members);
             }
+            Change::Read(wish) => member.unapplied = (*wish != member.wish).then(|| wish.clone()),
             Change::Leaving => member.leaving = true,
             Change::CancelWaitForAll => self
                 .members
@@ -512,7 +515,7 @@ impl VoteState {
     /// The voter set that an operator means: that of the file, with a seat for each member.
     fn asked_for(&self, adjustment: Adjustment) -> Result<VoterSet, Obstacle> {
         let mut members = self.members.clone();
-        members.iter_mut().for_each(|it| it.is_overridden = true);
+        members.iter_mut().for_each(VoteReport::overrule_files);
         let tally = Tally::new(&members, &self.known);
         let adjusted = |set| wish::adjusted(&tally, set, adjustment.clone());
         let seated = adjusted(wish::with_all_members(&tally, &*self.latest()?)?)?;
@@ -552,9 +555,7 @@ impl VoteState {
             }
         }
         self.is_force_ending = false;
-        self.members
-            .iter_mut()
-            .for_each(|it| it.is_overridden = true);
+        self.members.iter_mut().for_each(VoteReport::overrule_files);
         Ok(())
     }
 

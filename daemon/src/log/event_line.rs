@@ -192,7 +192,7 @@ fn advice(event: &NodeEvent) -> Option<&'static str> {
              network drivers, firewalls and packet inspection between them, and try \
              totem.udp_offload = false"
         }
-        ReloadRefused { .. } => "nothing has changed on any node",
+        ReloadRefused { .. } => "no node has applied it",
         KeyChanged { is_adopted, .. } if *is_adopted => {
             "the other nodes had already switched to it"
         }

@@ -3,7 +3,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "runs on a worker")]
 
-use std::{io, path::Path, sync::Arc};
+use std::{fmt::Display, io, path::Path, sync::Arc};
 
 use bytes::Bytes;
 use config::{
@@ -145,11 +145,15 @@ pub(super) fn validate(running: &Config, mut config: Config, key: Option<Cluster
     }
     let path = config.file.clone();
     let file = file_of(&config);
-    let (config, delta) = config::reload(running, config).map_err(|all| refusal(&path, all))?;
+    let votes = config.executive.quorum.clone().map(Box::new);
+    let (config, delta) = match config::reload(running, config) {
+        Ok(reloaded) => reloaded,
+        Err(reasons) => return Err(Checked::Inapplicable(lines(&path, reasons), votes)),
+    };
     let mut reasons: Vec<String> = unavailable(running, &config).collect();
     reasons.extend(trips_watchdog(running, &config));
     if !reasons.is_empty() {
-        return Err(refusal(&path, reasons));
+        return Err(Checked::Inapplicable(lines(&path, reasons), votes));
     }
     Ok(Candidate {
         settings: executive_settings::of(&config),
@@ -174,9 +178,13 @@ pub(super) fn describe(text: &ConfigText, nodes: Vec<NodeId>) -> InstalledFile {
     }
 }
 
-fn refusal(path: &Path, reasons: impl IntoIterator<Item = impl std::fmt::Display>) -> Checked {
+fn refusal(path: &Path, reasons: impl IntoIterator<Item = impl Display>) -> Checked {
+    Checked::Bad(lines(path, reasons))
+}
+
+fn lines(path: &Path, reasons: impl IntoIterator<Item = impl Display>) -> Vec<String> {
     let line = |reason| format!("{}: {reason}", path.display());
-    Checked::Bad(reasons.into_iter().map(line).collect())
+    reasons.into_iter().map(line).collect()
 }
 
 /// Why sbd would reset this node after the change. If it objects to the running configuration, too,

@@ -133,7 +133,9 @@ impl Node {
                     assert_eq!(check, CheckId(self.checks));
                     return match checked {
                         Checked::Good(settings) => Ok(settings.ring.token_timeout.as_millis()),
-                        Checked::Bad(lines) => Err(lines.join("\n")),
+                        Checked::Bad(lines) | Checked::Inapplicable(lines, _) => {
+                            Err(lines.join("\n"))
+                        }
                         Checked::Unlisted => Err("unlisted".to_owned()),
                     };
                 }

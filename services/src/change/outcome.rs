@@ -40,7 +40,7 @@ impl ChangeOutcome {
                     .iter()
                     .map(|(node, lines)| (node.get(), lines.clone()))
                     .collect(),
-                ..Error::new(ErrorKind::Rejected, "nothing has changed on any node")
+                ..Error::new(ErrorKind::Rejected, "no node has applied the change")
             },
             Self::NoQuorum { reason, .. } => Error::new(
                 ErrorKind::NoQuorum,

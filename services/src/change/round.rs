@@ -206,7 +206,7 @@ impl Round {
                     .or_else(|| self.refusal_for_absent(&common.nodes))
                     .unwrap_or(CheckResult::Good(common))
             }
-            Checked::Bad(lines) => CheckResult::Bad(lines),
+            Checked::Bad(lines) | Checked::Inapplicable(lines, _) => CheckResult::Bad(lines),
             Checked::Unlisted => CheckResult::AgreesToLeave,
         };
         self.answer(result, out);

@@ -195,10 +195,23 @@ pub enum Checked {
     /// The settings can replace the current ones while the node runs: only timeouts, nodes,
     /// addresses, the cluster key and quorum settings may differ.
     Good(Box<ExecutiveSettings>),
-    /// Errors, and changes that need a restart: one line for each, with its position in the file.
+    /// Errors: one line for each, with its position in the file.
     Bad(Vec<String>),
+    /// The file is valid, and has these votes, but no reload can apply it. The lines say why.
+    Inapplicable(Vec<String>, Option<Box<votes::Settings>>),
     /// The file that is proposed is valid, but its node list lacks this node.
     Unlisted,
+}
+
+impl Checked {
+    /// The votes of a file with which a node could start.
+    pub(crate) fn votes(&self) -> Option<&votes::Settings> {
+        match self {
+            Self::Good(settings) => settings.quorum.as_ref(),
+            Self::Inapplicable(_, votes) => votes.as_deref(),
+            Self::Bad(_) | Self::Unlisted => None,
+        }
+    }
 }
 
 /// The log level, as set by `logging.debug`.

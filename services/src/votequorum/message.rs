@@ -74,6 +74,7 @@ impl SyncPart {
         let MemberReport { votes, holders, .. } = &part.report;
         NodeId::new(votes.node).ok_or(MessageError::Invalid("node"))?;
         check_wish(&votes.wish)?;
+        votes.unapplied.iter().try_for_each(check_wish)?;
         if votes.known.pending.len() > KnownSets::PENDING_MAX {
             return Err(MessageError::Invalid("number of voter sets"));
         }
@@ -92,7 +93,7 @@ impl VoteMessage {
     pub(crate) fn decode(bytes: &[u8]) -> Result<(RingId, Self), MessageError> {
         let (message, ring) = codec::decode(bytes)?;
         match &message {
-            Self::Change(Change::Wish(wish)) => check_wish(wish)?,
+            Self::Change(Change::Wish(wish) | Change::Read(wish)) => check_wish(wish)?,
             Self::Addresses(addresses) => {
                 for &(node, link) in addresses.keys() {
                     NodeId::new(node).ok_or(MessageError::Invalid("node"))?;
@@ -162,6 +163,10 @@ mod tests {
                         pending: vec![voter_set(6)],
                     },
                     wish: wish(),
+                    unapplied: Some(Wish {
+                        wait_for_all: false,
+                        ..wish()
+                    }),
                     is_overridden: false,
                     quorate: true,
                     is_waiting: false,
@@ -211,6 +216,7 @@ mod tests {
             Change::CancelWaitForAll,
             Change::Leaving,
             Change::Stored(voter_set(8)),
+            Change::Read(wish()),
         ];
         let name = DeviceName::new(b"Qdevice").expect("a name");
         let addresses = [((4, 0), "192.0.2.4:5405"), ((4, 7), "[2001:db8::4]:5406")];

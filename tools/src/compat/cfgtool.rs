@@ -220,16 +220,16 @@ fn reload(daemon: &Daemon) -> Result<u8, Failure> {
                 let refusals = daemon.cmap().and_then(|map| last_reload::refusals(&map));
                 let reasons = list_rejections(&refusals.unwrap_or_default());
                 refused.message += format!("\n{reasons}").trim_end();
+                // Even a refused file can cost quorum.
+                if let Some(waiting) = votes_wait_for(daemon) {
+                    refused.message += &format!("\nWaiting: {waiting}");
+                }
             }
             _ => {}
         }
         refused
     })?;
-    // The reload has succeeded, whatever this finds.
-    if let Ok(Some(waiting)) = daemon
-        .cmap()
-        .and_then(|map| last_reload::votes_wait_for(&map))
-    {
+    if let Some(waiting) = votes_wait_for(daemon) {
         crate::say(&format!("The new votes are not in effect yet: {waiting}"));
     }
     if let Some(tie) = state(daemon, "runtime.quorum.lost_tie") {
@@ -237,6 +237,11 @@ fn reload(daemon: &Daemon) -> Result<u8, Failure> {
     }
     writeln!(io::stdout(), "Done")?;
     Ok(0)
+}
+
+/// An error here does not change the outcome of the reload.
+fn votes_wait_for(daemon: &Daemon) -> Option<String> {
+    last_reload::votes_wait_for(&daemon.cmap().ok()?).ok()?
 }
 
 /// The text of a key, if it can be read and is not empty.

@@ -366,6 +366,7 @@ impl<'a> Polling<'a> {
                 downscale_floor: None,
                 invited: std::collections::BTreeSet::new(),
             },
+            unapplied: None,
             is_overridden: self.votes.is_adjusted && self.state.is_member(node),
             given_votes: None,
             quorate,

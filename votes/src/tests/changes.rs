@@ -162,6 +162,16 @@ impl Cluster {
         self.store()
     }
 
+    /// The first member reads this file in a reload that is refused. Returns whether the ring has
+    /// quorum then.
+    fn refuse(&mut self, options: &Options) -> bool {
+        let first = self.ring[0];
+        match self.nodes[&first].read(&file(options, first)) {
+            Some(change) => self.send(&change).expect("it is taken"),
+            None => self.store(),
+        }
+    }
+
     fn state(&self) -> &VoteState {
         self.nodes[&self.ring[0]].vote_state().expect("assembled")
     }

@@ -111,8 +111,7 @@ impl Digest {
     }
 }
 
-const NEW_NODES: &str = "start no new node until a reload has succeeded: this cluster would ignore \
-    it, and new nodes that are a majority of their file would form a second one";
+const NEW_NODES: &str = "this cluster ignores new nodes until a reload has succeeded";
 
 /// FNV-1a with 64 bits. Unlike the standard library's hasher, it gives the same value in every
 /// release.

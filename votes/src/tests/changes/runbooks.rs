@@ -491,4 +491,48 @@ fn a_file_must_not_cost_a_vote_of_qdevice_that_is_needed() {
         let obstacles = files.map(|next| cluster.nodes[&1].device_obstacle(&settings(&next)));
         assert_eq!(obstacles.map(|it| it.is_some()), refused);
     }
+    assert!(
+        cluster.refuse(&served(3, 1)),
+        "node 3 cannot found a cluster alone"
+    );
+    assert!(!cluster.refuse(&served(5, 1)), "nodes 3 to 5 can");
+}
+
+#[test]
+fn a_refused_file_whose_new_nodes_could_found_a_cluster_counts_until_it_is_taken_back() {
+    let mut cluster = Cluster::of(&options(2));
+    assert!(!cluster.refuse(&options(5)));
+    assert_eq!(
+        cluster.waiting(),
+        Some(Obstacle::NewNodesCouldWin(vec![3, 4, 5]))
+    );
+    assert!(!cluster.ring(&[1, 2]), "also in the next ring");
+    assert!(
+        cluster.refuse(&options(2)),
+        "the old file, refused for another reason"
+    );
+    assert!(!cluster.refuse(&options(5)) && cluster.reload(&options(2)));
+    assert!(!cluster.refuse(&options(5)));
+    assert_eq!(cluster.send(&Change::Expected(2)), Ok(true));
+    assert!(cluster.ring(&[1, 2]));
+    assert!(
+        !cluster.refuse(&options(5)),
+        "-e overrules only what was read before"
+    );
+}
+
+#[test]
+fn a_refused_file_changes_no_voter_and_costs_quorum_only_when_the_absent_nodes_could_win_it() {
+    let mut cluster = Cluster::of(&options(3));
+    assert!(cluster.refuse(&options(5)));
+    assert_eq!((cluster.expected(), cluster.waiting()), (3, None));
+    assert!(!cluster.ring(&[1, 2]), "node 3 may be reinstalled");
+    assert!(cluster.ring(&[1, 2, 3]));
+}
+
+#[test]
+fn a_node_that_has_read_a_file_without_two_node_has_no_quorum_alone() {
+    let mut cluster = Cluster::of(&pair());
+    assert!(cluster.refuse(&options(2)));
+    assert!(!cluster.ring(&[1]));
 }

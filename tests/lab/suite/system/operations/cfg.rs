@@ -30,7 +30,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [DebianCorosync] a_key_that_needs_a_restart_holds_up_no_reload,
         [DebianCorosync] the_log_goes_to_another_place_after_a_reload,
         [DebianCorosync] a_file_that_only_one_node_has_is_refused,
-        [DebianCorosync] a_refused_node_list_costs_no_quorum_and_warns_against_starting_its_new_nodes,
+        [DebianCorosync] new_nodes_that_start_with_a_refused_file_are_the_only_ones_with_quorum,
         [DebianCorosync] a_node_joins_after_a_reload_and_without_a_restart_of_the_others,
         [] a_new_cluster_key_reaches_all_nodes_and_is_there_after_a_restart,
         [] a_signal_reloads_too,
@@ -132,9 +132,7 @@ fn one_bad_file_is_named_on_every_node_and_changes_none() {
             cluster
                 .node(number)
                 .wait_log("unknown key `tokn`; did you mean `token`?");
-            cluster
-                .node(number)
-                .wait_log("nothing has changed on any node");
+            cluster.node(number).wait_log("no node has applied it");
         }
     }
     let line = format!(
@@ -419,22 +417,53 @@ fn a_file_that_only_one_node_has_is_refused() {
     }
 }
 
-fn a_refused_node_list_costs_no_quorum_and_warns_against_starting_its_new_nodes() {
+fn new_nodes_that_start_with_a_refused_file_are_the_only_ones_with_quorum() {
     let mut cluster = Cluster::new(Spec {
         flavour: Flavour::Ours,
         nodes: 5,
         ..Spec::with_quorum()
     });
-    let [whole, _] = start_as_pair(&mut cluster);
-    cluster.wait_quorum(&[1, 2]);
-    cluster.node(1).edit_config(|_| whole);
-    assert_ne!(cfgtool(&cluster, 1, &["-R"]).0, Some(0));
-    for number in [1, 2] {
-        cluster
-            .node(number)
-            .wait_log("start no new node until a reload has succeeded");
-        assert!(cluster.metrics(number).contains("\ncorosync_quorate 1"));
+    let [first, second] = start_as_pair(&mut cluster);
+    wait_quorate(&cluster, &[1, 2]);
+    let short = fs::read_to_string(cluster.node(1).config()).expect("it has a file");
+    let refuse = |cluster: &mut Cluster, text: &str, reason| {
+        cluster.node(1).edit_config(|_| text.to_owned());
+        let own = sandbox::program("corosync-cfgtool");
+        let (code, _, errors) = run(cluster, 1, own.to_str().expect("UTF-8"), &["-R"]);
+        assert_ne!(code, Some(0));
+        assert!(errors.contains(reason), "{errors}");
+        assert!(
+            errors.contains("Waiting: the file of a member adds nodes 3, 4, 5"),
+            "{errors}"
+        );
+    };
+
+    let renamed = first.replace("cluster_name = \"", "cluster_name = \"other-");
+    refuse(&mut cluster, &renamed, "a reload cannot change it");
+    cluster.node(1).edit_config(|_| short);
+    assert_eq!(cfgtool(&cluster, 1, &["-R"]).0, Some(0));
+    wait_quorate(&cluster, &[1, 2]);
+
+    refuse(&mut cluster, &first, "this cluster ignores new nodes");
+    for number in 3..=5 {
+        cluster.start_node(number);
     }
+    wait_quorate(&cluster, &[3, 4, 5]);
+    assert!(!is_quorate(&cluster, 1) && !is_quorate(&cluster, 2));
+
+    cluster.node(2).edit_config(|_| second);
+    assert_eq!(cfgtool(&cluster, 1, &["-R"]).0, Some(0));
+    wait_quorate(&cluster, &[1, 2, 3, 4, 5]);
+}
+
+fn is_quorate(cluster: &Cluster, number: NodeNumber) -> bool {
+    let tool = sandbox::program("corosync-quorumtool");
+    cluster.run_on(number, tool, ["-s"]).status.success()
+}
+
+fn wait_quorate(cluster: &Cluster, numbers: &[NodeNumber]) {
+    let has_it = || numbers.iter().all(|&number| is_quorate(cluster, number));
+    eventually(HANG, || has_it().then_some(())).expect("the nodes get quorum");
 }
 
 /// Starts nodes 1 and 2 with files that list no others. Returns their whole files.
