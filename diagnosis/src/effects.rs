@@ -42,7 +42,8 @@ const UNEXPLAINED_GAP: Delta = Delta::seconds(30);
 pub(crate) fn add(timeline: &Timeline<'_>, groups: &[Group<'_>], incidents: &mut Vec<Incident>) {
     let mut caused = BTreeMap::<usize, Vec<Span<'_>>>::new();
     for span in interruptions(timeline, groups) {
-        let index = cause(timeline, groups, &span).unwrap_or_else(|| unexplained(&span, incidents));
+        let index = cause(timeline, groups, &span)
+            .unwrap_or_else(|| unexplained(timeline, &span, incidents));
         caused.entry(index).or_default().push(span);
     }
     let mut impacts = Vec::new();
@@ -117,14 +118,14 @@ fn cause(timeline: &Timeline<'_>, groups: &[Group<'_>], span: &Span<'_>) -> Opti
     best.map(|fit| fit.group)
 }
 
-/// The index of the incident for a span without a known cause.
-fn unexplained(span: &Span<'_>, incidents: &mut Vec<Incident>) -> usize {
+/// The index of the incident for a span that no fault explains.
+fn unexplained(timeline: &Timeline<'_>, span: &Span<'_>, incidents: &mut Vec<Incident>) -> usize {
     let at = span.row.at;
-    if let Some(last) = incidents.last_mut()
-        && last.problem.cause == Cause::Unexplained
-        && End::At(at) <= last.end() + UNEXPLAINED_GAP
-    {
-        last.end_ms = Some(at.0);
+    let problem = if follows_reload(timeline, span) {
+        let text = "quorum was lost during a reload of the configuration";
+        let mut problem = Problem::new(Cause::VotesWait, [], text);
+        problem.remedy(Action::Investigate, "corosyncctl quorum explain");
+        problem
     } else {
         let text = "the ring or quorum was lost, and the available events do not show why";
         let mut problem = Problem::new(Cause::Unexplained, [], text);
@@ -132,9 +133,26 @@ fn unexplained(span: &Span<'_>, incidents: &mut Vec<Incident>) -> usize {
             Action::Investigate,
             "journalctl -u corosync on each node; look for packet loss and CPU load at that time",
         );
-        incidents.push(Incident::new(problem, at, End::At(at)));
+        problem
+    };
+    match incidents.last_mut() {
+        Some(last)
+            if last.problem.cause == problem.cause
+                && End::At(at) <= last.end() + UNEXPLAINED_GAP =>
+        {
+            last.end_ms = Some(at.0);
+        }
+        _ => incidents.push(Incident::new(problem, at, End::At(at))),
     }
     incidents.len() - 1
+}
+
+/// A reload ends force, and even a refused file can cost quorum.
+fn follows_reload(timeline: &Timeline<'_>, span: &Span<'_>) -> bool {
+    let Span { row, .. } = span;
+    let kinds = [Kind::Reloaded, Kind::ReloadRefused].into_iter();
+    let mut reloads = kinds.flat_map(|kind| timeline.rows_of(row.node, kind));
+    row.kind() == Kind::QuorumLost && reloads.any(|reload| (reload.at - row.at).abs() < SLACK)
 }
 
 /// The total of the spans that a problem has caused, for each node.

@@ -537,3 +537,12 @@ fn events_that_make_no_sense_cause_no_panic() {
         cluster.diagnose();
     }
 }
+
+#[test]
+fn quorum_that_ends_with_a_reload_is_not_blamed_on_the_network() {
+    let mut cluster = Cluster::new(3);
+    cluster.add(1, 10.0, event(Kind::Reloaded, json!({})));
+    cluster.add(1, 10.1, event(Kind::QuorumLost, json!({})));
+    cluster.add(1, 20.0, event(Kind::QuorumGained, json!({})));
+    assert_eq!(cluster.incidents(), [at(Cause::VotesWait, &[], &[])]);
+}
