@@ -37,10 +37,12 @@ pub fn explain(state: &VoteState, obstacle: &Obstacle) -> String {
         Obstacle::LosesQuorum { .. }
             | Obstacle::LosesDevice
             | Obstacle::TooFewStay
-            | Obstacle::NewNodesCouldWin(_)
             | Obstacle::TwoNodeEnds
     ) {
-        text += "; or take the change back";
+        text += "; or restore the file and reload";
+    }
+    if let Obstacle::NewNodesCouldWin(_) = obstacle {
+        text += "; or stop the new nodes, restore the file and reload";
     }
     format!("{text}; {}", how_to_force(state))
 }

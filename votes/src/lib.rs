@@ -39,7 +39,7 @@ pub use settings::{
     Caution, Contradiction, DeviceOptions, DeviceServer, DeviceSettings, Options, Settings, Voter,
 };
 pub use verdict::{BindingFile, Reason, Tally, Verdict, evaluate};
-pub use vote_report::{Device, KnownSets, VoteReport};
+pub use vote_report::{Device, KnownSets, UnappliedFile, VoteReport};
 pub use vote_state::{Change, VoteState};
 pub use voter_set::{DiskId, Machine, Rules, Seat, TieBreaker, Version, VoterSet, VotesError};
 pub use wish::Wish;

@@ -268,7 +268,15 @@ impl NodeVotes {
 
     /// The vote report for a new configuration. The device has not voted in that configuration yet.
     pub fn vote_report(&self) -> VoteReport {
+        // The new nodes of a refused file do not stop with the member that has read it. With
+        // `two_node`, this node has quorum beside any other partition by design.
+        let of_members = if self.own.wish.file.rules().two_node {
+            None
+        } else {
+            self.vote_state().and_then(VoteState::unapplied_file)
+        };
         VoteReport {
+            unapplied: self.own.unapplied.as_ref().or(of_members).cloned(),
             device: Device {
                 polled: false,
                 casts: false,
@@ -348,8 +356,7 @@ impl NodeVotes {
             let voters = self.voter_set().seats().iter().map(|seat| seat.node);
             wish.invited.extend(voters);
         }
-        let last = self.own.unapplied.as_ref().unwrap_or(&self.own.wish);
-        (wish != *last).then_some(Change::Read(wish))
+        (wish != self.own.wish || self.own.unapplied.is_some()).then_some(Change::Read(wish))
     }
 
     /// Why a file with these settings would cost the vote of corosync-qdevice while quorum depends on

@@ -33,14 +33,14 @@ pub enum Obstacle {
     /// The file lists these new nodes, and the absent nodes could found a second cluster with it.
     /// There is no quorum while it is in use.
     #[error(
-        "the file of a member adds {}, and the absent nodes could form a cluster of their own with \
+        "the file of a node adds {}, and the absent nodes could form a cluster of their own with \
          it, so the present nodes have no quorum; start new nodes before you list further ones",
         list(.0)
     )]
     NewNodesCouldWin(Vec<u32>),
     /// The file takes `two_node` out, and the members are too few without it. There is no quorum
     /// while it is in use.
-    #[error("the file of a member has no two_node, so one node alone has no quorum with it")]
+    #[error("the file of a node has no two_node, and the present nodes have no quorum without it")]
     TwoNodeEnds,
     /// The file removes members, and less than half of the voters are present and stay.
     #[error("it removes running nodes, but fewer than half of the voters are present and stay")]

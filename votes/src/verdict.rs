@@ -8,7 +8,7 @@ use std::{
 
 use protocol::mutant;
 
-use crate::{Device, KnownSets, Obstacle, Seat, Version, VoteReport, VoterSet, Wish};
+use crate::{Device, Force, KnownSets, Obstacle, Seat, Version, VoteReport, VoterSet, Wish};
 
 /// Whether the members that are present have quorum, and why.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
@@ -434,11 +434,21 @@ impl<'a> Tally<'a> {
     /// - One node lists two more, which get copies of its file, and reach only each other. They
     ///   cannot tell that from a new cluster with one node down, so the old node has to give way.
     fn binding_files(&self) -> impl Iterator<Item = BindingFile<'a>> {
-        let is_forced = self.is_remembered && self.sets.iter().any(|set| set.force().is_some());
-        let members = if is_forced { &[] } else { &self.members[..] };
-        let in_use = members.iter().filter(|member| !member.is_overridden);
-        let mut wishes: Vec<&Wish> = in_use.map(|member| &member.wish).collect();
-        wishes.extend(members.iter().flat_map(|member| &member.unapplied));
+        let force = if self.is_remembered {
+            self.sets.iter().filter_map(|set| set.force()).max()
+        } else {
+            None
+        };
+        let mut wishes: Vec<&Wish> = Vec::new();
+        if force.is_none() {
+            let in_use = self.members.iter().filter(|member| !member.is_overridden);
+            wishes.extend(in_use.map(|member| &member.wish));
+        }
+        // These were read after any force, and would have ended a temporary one.
+        if force != Some(Force::Permanent) {
+            let unapplied = self.members.iter().flat_map(|member| &member.unapplied);
+            wishes.extend(unapplied.map(|it| &it.wish));
+        }
         wishes.dedup();
         wishes.into_iter().filter_map(|wish| {
             let obstacle = self.why_binding(wish)?;
@@ -453,9 +463,6 @@ impl<'a> Tally<'a> {
         let file = &wish.file;
         if self.sets.iter().any(|set| set.has_votes_of(file)) {
             return None;
-        }
-        if self.sets.iter().any(|set| set.rules().two_node) && !file.rules().two_node {
-            return Some(Obstacle::TwoNodeEnds);
         }
         // Any absent node may be without stored votes: it is new, or was reinstalled.
         let may_found =
@@ -473,7 +480,11 @@ impl<'a> Tally<'a> {
         let reason = count(file, may_found, Cast::Nothing).reason;
         let could_found =
             !wish.wait_for_all && matches!(reason, Reason::Majority | Reason::TwoNode);
-        (could_found && !new.is_empty()).then_some(Obstacle::NewNodesCouldWin(new))
+        if could_found && !new.is_empty() {
+            return Some(Obstacle::NewNodesCouldWin(new));
+        }
+        let is_pair = self.sets.iter().any(|set| set.rules().two_node);
+        (is_pair && !file.rules().two_node).then_some(Obstacle::TwoNodeEnds)
     }
 
     /// A file that keeps the members from having quorum, although its votes are not in force.

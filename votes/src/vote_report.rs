@@ -27,9 +27,8 @@ pub struct VoteReport {
     pub known: KnownSets,
     /// What its configuration file asks for.
     pub wish: Wish,
-    /// What the file asked for when a reload last read it, if that is not in use. New nodes may get
-    /// copies of the file even if the reload is refused.
-    pub unapplied: Option<Wish>,
+    /// Its own file, or that of a former member, if a reload has read it without applying it.
+    pub unapplied: Option<UnappliedFile>,
     /// An operator has set votes since the node has read its file.
     pub is_overridden: bool,
     /// The votes that an operator has given to this node since then.
@@ -47,6 +46,15 @@ pub struct VoteReport {
     pub device: Device,
 }
 
+/// A file that is not in use. New nodes may get copies of it even if its reload is refused.
+#[derive(Clone, Debug, Eq, Hash, PartialEq, Deserialize, Serialize)]
+pub struct UnappliedFile {
+    /// The node that has read it.
+    pub node: u32,
+    /// What it asks for.
+    pub wish: Wish,
+}
+
 impl VoteReport {
     /// The node has read its configuration file again.
     pub(crate) fn set_wish(&mut self, wish: Wish, known: &KnownSets) {
@@ -55,6 +63,14 @@ impl VoteReport {
         self.given_votes = None;
         self.unapplied = None;
         self.wish = wish;
+    }
+
+    /// A reload has read the node's file.
+    pub(crate) fn set_read(&mut self, wish: &Wish) {
+        self.unapplied = (*wish != self.wish).then(|| UnappliedFile {
+            node: self.node,
+            wish: wish.clone(),
+        });
     }
 
     /// An operator has set votes. That overrules the files that were read before.

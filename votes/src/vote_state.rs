@@ -7,8 +7,8 @@ use protocol::mutant;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Adjustment, Device, Force, KnownSets, Obstacle, Reason, Refusal, Settings, Tally, Verdict,
-    Version, VoteReport, VoterSet, Wish, wish,
+    Adjustment, Device, Force, KnownSets, Obstacle, Reason, Refusal, Settings, Tally,
+    UnappliedFile, Verdict, Version, VoteReport, VoterSet, Wish, wish,
 };
 
 /// A change of votes within a configuration. Changes are sent in the total order, so all members
@@ -68,9 +68,14 @@ impl VoteState {
         members.sort_by_key(|member| member.node);
         let known = KnownSets::union(members.iter().map(|member| &member.known));
         let known = reaffirmed(&members, &known).unwrap_or(known);
-        members
-            .iter_mut()
-            .for_each(|member| member.known = KnownSets::default());
+        let nodes: BTreeSet<u32> = members.iter().map(|member| member.node).collect();
+        for member in &mut members {
+            member.known = KnownSets::default();
+            // A member knows its file better than the others remember it.
+            let is_stale =
+                |it: &mut UnappliedFile| it.node != member.node && nodes.contains(&it.node);
+            member.unapplied.take_if(is_stale);
+        }
         share_files(&mut members);
         let verdict = Tally::new(&members, &known).verdict();
         let mut state = Self {
@@ -112,6 +117,12 @@ impl VoteState {
     /// The current verdict.
     pub fn verdict(&self) -> Verdict {
         self.verdict
+    }
+
+    /// The file with the most votes among those that the members have read, but not applied.
+    pub(crate) fn unapplied_file(&self) -> Option<&UnappliedFile> {
+        let files = self.members.iter().flat_map(|member| &member.unapplied);
+        files.max_by_key(|it| it.wish.file.expected())
     }
 
     /// Whether a reload is about to end force.
@@ -236,7 +247,7 @@ impl VoteState {
                 member.set_wish(wish.clone(), &self.known);
                 share_files(&mut self.members);
             }
-            Change::Read(wish) => member.unapplied = (*wish != member.wish).then(|| wish.clone()),
+            Change::Read(wish) => member.set_read(wish),
             Change::Leaving => member.leaving = true,
             Change::CancelWaitForAll => self
                 .members
@@ -379,10 +390,13 @@ impl VoteState {
             return;
         }
         let quorate = self.verdict.is_quorate();
+        // Taking a refused file back must restore quorum, so it starts no wait for all nodes.
+        let is_held_back = self.unapplied_file().is_some() && self.tally().lost_file().is_some();
         for member in &mut self.members {
             member.quorate = quorate;
             member.has_had_quorum |= quorate;
-            member.is_waiting = !quorate && (member.wish.wait_for_all || member.is_waiting);
+            let begins_to_wait = member.wish.wait_for_all && !is_held_back;
+            member.is_waiting = !quorate && (begins_to_wait || member.is_waiting);
         }
         let Ok(latest) = self.latest() else {
             return;

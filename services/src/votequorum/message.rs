@@ -74,7 +74,9 @@ impl SyncPart {
         let MemberReport { votes, holders, .. } = &part.report;
         NodeId::new(votes.node).ok_or(MessageError::Invalid("node"))?;
         check_wish(&votes.wish)?;
-        votes.unapplied.iter().try_for_each(check_wish)?;
+        if let Some(unapplied) = &votes.unapplied {
+            check_wish(&unapplied.wish)?;
+        }
         if votes.known.pending.len() > KnownSets::PENDING_MAX {
             return Err(MessageError::Invalid("number of voter sets"));
         }
@@ -163,9 +165,9 @@ mod tests {
                         pending: vec![voter_set(6)],
                     },
                     wish: wish(),
-                    unapplied: Some(Wish {
-                        wait_for_all: false,
-                        ..wish()
+                    unapplied: Some(votes::UnappliedFile {
+                        node: 6,
+                        wish: wish(),
                     }),
                     is_overridden: false,
                     quorate: true,

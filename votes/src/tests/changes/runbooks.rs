@@ -305,7 +305,7 @@ fn a_pair_that_is_cut_has_one_side_once_two_node_is_taken_out() {
     let mut cluster = Cluster::of(&pair());
     for node in [1, 2] {
         assert!(cluster.ring(&[node]));
-        let obstacle = Some(Obstacle::TwoNodeEnds);
+        let obstacle = Some(Obstacle::NewNodesCouldWin(vec![3]));
         assert_eq!(cluster.state().obstacle(&settings(&options(3))), obstacle);
         assert!(!cluster.reload(&options(3)));
         assert_eq!(cluster.waiting(), obstacle);
@@ -534,5 +534,30 @@ fn a_refused_file_changes_no_voter_and_costs_quorum_only_when_the_absent_nodes_c
 fn a_node_that_has_read_a_file_without_two_node_has_no_quorum_alone() {
     let mut cluster = Cluster::of(&pair());
     assert!(cluster.refuse(&options(2)));
+    assert!(cluster.ring(&[2]), "its own file counts");
     assert!(!cluster.ring(&[1]));
+    assert_eq!(cluster.waiting(), Some(Obstacle::TwoNodeEnds));
+    assert!(cluster.reload(&pair()), "it does not wait for all nodes");
+}
+
+#[test]
+fn a_refused_file_counts_after_its_node_has_left_until_that_returns_or_a_reload() {
+    let mut cluster = Cluster::of(&options(3));
+    assert!(!cluster.refuse(&options(7)) && !cluster.ring(&[2, 3]));
+    cluster.start(&[2], &options(3));
+    assert!(!cluster.ring(&[2, 3]), "node 3 remembers it");
+    cluster.start(&[1], &options(3));
+    assert!(cluster.ring(&[1, 2, 3]));
+    assert!(!cluster.refuse(&options(7)) && !cluster.ring(&[2, 3]));
+    assert!(cluster.reload(&options(3)) && cluster.ring(&[2, 3]));
+}
+
+#[test]
+fn only_a_permanent_force_overrules_a_file_that_is_refused_after_it() {
+    for (force, is_kept) in [(Force::Temporary, false), (Force::Permanent, true)] {
+        let mut cluster = Cluster::of(&options(3));
+        cluster.ring(&[1, 2]);
+        assert_eq!(cluster.send(&Change::Force(force)), Ok(true));
+        assert_eq!(cluster.refuse(&options(7)), is_kept);
+    }
 }

@@ -433,7 +433,7 @@ fn new_nodes_that_start_with_a_refused_file_are_the_only_ones_with_quorum() {
         assert_ne!(code, Some(0));
         assert!(errors.contains(reason), "{errors}");
         assert!(
-            errors.contains("Waiting: the file of a member adds nodes 3, 4, 5"),
+            errors.contains("Waiting: the file of a node adds nodes 3, 4, 5"),
             "{errors}"
         );
     };
