@@ -561,3 +561,17 @@ fn only_a_permanent_force_overrules_a_file_that_is_refused_after_it() {
         assert_eq!(cluster.refuse(&options(7)), is_kept);
     }
 }
+
+#[test]
+fn all_nodes_have_quorum_after_the_tie_breaker_of_a_forced_half_was_reinstalled() {
+    let file = Options {
+        tie_breaker: Some(TieBreaker::Lowest),
+        ..options(4)
+    };
+    let mut cluster = Cluster::of(&file);
+    assert!(!cluster.ring(&[2, 4]));
+    assert_eq!(cluster.send(&Change::Expected(2)), Ok(true));
+    cluster.reinstall(2, &file);
+    assert!(!cluster.ring(&[2, 4]) && cluster.ring(&[1, 2, 3, 4]));
+    assert_eq!((cluster.expected(), cluster.waiting()), (4, None));
+}
