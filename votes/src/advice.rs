@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fmt::Write as _};
 
-use crate::{Obstacle, Reason, VoteState, obstacle::list};
+use crate::{Obstacle, Reason, VoteReport, VoteState, obstacle::list};
 
 /// The obstacle and the way out, in one line.
 pub fn explain(state: &VoteState, obstacle: &Obstacle) -> String {
@@ -47,20 +47,32 @@ pub fn explain(state: &VoteState, obstacle: &Obstacle) -> String {
     format!("{text}; {}", how_to_force(state))
 }
 
-/// Why half of the votes are not enough, and the way out. corosync moves the tie-breaker when its
-/// node fails, so an administrator may expect quorum here.
+/// Why the tie-breaker or corosync-qdevice gives no quorum to the members, and the way out. An
+/// administrator may expect quorum here if the other side has failed.
 pub fn lost_tie(state: &VoteState) -> Option<String> {
-    let Reason::TieLost {
+    let verdict = state.verdict();
+    let is_refused = |member: &VoteReport| {
+        let device = member.device;
+        device.arbiters == 0 && device.alive && device.polled && !device.casts
+    };
+    let cause = if let Reason::TieLost {
         holder: Some(holder),
-    } = state.verdict().reason
-    else {
+    } = verdict.reason
+    {
+        // corosync moves the tie-breaker when its node fails.
+        format!(
+            "the other half has tie-breaker node {holder}, and may have quorum; bring back one of \
+             its nodes"
+        )
+    } else if verdict.device_decides && state.members().iter().all(is_refused) {
+        // corosync-qnetd does not reconsider a refusal when the other side disconnects.
+        "corosync-qdevice does not vote for this partition, see `corosync-qdevice-tool -s`; if \
+         corosync-qnetd has chosen nodes that have failed since, restart corosync-qdevice"
+            .to_owned()
+    } else {
         return None;
     };
-    Some(format!(
-        "the other half has tie-breaker node {holder}, and may have quorum; bring back one of its \
-         nodes; {}",
-        how_to_force(state)
-    ))
+    Some(format!("{cause}; {}", how_to_force(state)))
 }
 
 /// The commands that give the members quorum at once.

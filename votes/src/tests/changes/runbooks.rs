@@ -575,3 +575,17 @@ fn all_nodes_have_quorum_after_the_tie_breaker_of_a_forced_half_was_reinstalled(
     assert!(!cluster.ring(&[2, 4]) && cluster.ring(&[1, 2, 3, 4]));
     assert_eq!((cluster.expected(), cluster.waiting()), (4, None));
 }
+
+#[test]
+fn a_node_that_qdevice_does_not_vote_for_is_told_the_way_out() {
+    let mut cluster = Cluster::of(&Options {
+        device: Some(DeviceOptions::default()),
+        ..options(2)
+    });
+    cluster.ring(&[1]);
+    for casts in [true, false] {
+        assert_eq!(cluster.send(&Change::Device(device(casts))), Ok(casts));
+        let advice = crate::advice::lost_tie(cluster.state());
+        assert_eq!(advice.is_some_and(|it| it.contains("-e 1")), !casts);
+    }
+}

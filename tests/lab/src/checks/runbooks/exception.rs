@@ -29,6 +29,9 @@ pub enum Exception {
     /// They have at least half of the votes, and have failed within the window of
     /// `last_man_standing`. corosync notices that later, and has dropped the first of them by then.
     WithinWindow,
+    /// They had the vote of corosync-qnetd when the members asked for it. They got it before they
+    /// failed, because our daemon notices a crash sooner.
+    DeviceVote,
 }
 
 /// The ways of counting votes that a cluster has used.

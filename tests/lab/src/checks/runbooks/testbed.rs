@@ -178,6 +178,15 @@ impl Testbed {
         history.iter().rfind(|it| it.kind == "quorum")
     }
 
+    /// Whether the last answer of corosync-qnetd, with `lms`, was that another partition has its vote.
+    pub(super) fn has_qnetd_chosen_others(&self) -> bool {
+        let log = fs::read_to_string(self.cluster.node(1).directory().join("qnetd.log"));
+        let log = log.unwrap_or_default();
+        let mut answers = log.rsplit("Algorithm result vote is").skip(1);
+        let reasons = answers.next().unwrap_or_default();
+        reasons.contains("another active partition exists")
+    }
+
     pub(super) fn logs(&self) -> String {
         let spec = self.cluster.spec();
         let mut logs = String::new();

@@ -243,6 +243,8 @@ impl<'a> Player<'a> {
             return Err(worse(symptom));
         }
         let exception = self.history.exception_for(partition);
+        let was_refused = self.ours.has_qnetd_chosen_others();
+        let exception = exception.or(was_refused.then_some(Exception::DeviceVote));
         let exception = exception.ok_or_else(|| worse(symptom))?;
         if self.trial.forced.len() == self.runbook.forces_max {
             return Err(worse(Symptom::NeedsForce));
