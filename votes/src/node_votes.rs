@@ -387,13 +387,16 @@ impl NodeVotes {
     /// configuration.
     pub fn waiting(&self) -> Option<Obstacle> {
         let state = self.vote_state.as_ref()?;
-        // corosync may notice a failure only after the window, and keep quorum then.
-        let has_missed_window = self.settings.last_man_standing.is_some()
+        // Here the expected votes follow the members. corosync notices a failure or a brief return
+        // later, and may keep quorum then.
+        let follows_members =
+            self.settings.last_man_standing.is_some() || self.own.known.force().is_some();
+        let has_lost_it = follows_members
             && self.own.has_had_quorum
             && matches!(state.verdict().reason, Reason::TooFew { .. });
         state
             .waiting(&self.own.wish.file)
-            .or(has_missed_window.then_some(Obstacle::NoQuorum))
+            .or(has_lost_it.then_some(Obstacle::NoQuorum))
     }
 
     /// Whether a reload has yet to reach the verdict, so that [`Self::waiting`] is about to change.

@@ -589,3 +589,12 @@ fn a_node_that_qdevice_does_not_vote_for_is_told_the_way_out() {
         assert_eq!(advice.is_some_and(|it| it.contains("-e 1")), !casts);
     }
 }
+
+#[test]
+fn a_forced_node_is_told_the_way_out_when_one_that_has_returned_fails_again() {
+    let mut cluster = Cluster::of(&options(5));
+    cluster.ring(&[1]);
+    assert_eq!(cluster.send(&Change::Expected(1)), Ok(true));
+    assert!(cluster.ring(&[1, 2]) && !cluster.ring(&[1]));
+    assert_eq!(cluster.waiting(), Some(Obstacle::NoQuorum));
+}
