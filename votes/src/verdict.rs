@@ -720,9 +720,7 @@ impl<'a> Tally<'a> {
         // knows, unless they needed one of the members as a witness.
         let needs_witness =
             |set: &VoterSet| could_win(set, &is_held) || !could_win(set, &|seat| !is_held(seat));
-        // With force, the operator vouches that the returning nodes have found the whole partition.
         needs_witness(set)
-            || set.force().is_some() && needs_witness(&set.listed())
             || set
                 .without_given_votes()
                 .as_ref()

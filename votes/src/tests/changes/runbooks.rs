@@ -563,7 +563,7 @@ fn only_a_permanent_force_overrules_a_file_that_is_refused_after_it() {
 }
 
 #[test]
-fn all_nodes_have_quorum_after_the_tie_breaker_of_a_forced_half_was_reinstalled() {
+fn a_reinstalled_tie_breaker_of_a_forced_half_may_have_decided_alone() {
     let file = Options {
         tie_breaker: Some(TieBreaker::Lowest),
         ..options(4)
@@ -572,7 +572,9 @@ fn all_nodes_have_quorum_after_the_tie_breaker_of_a_forced_half_was_reinstalled(
     assert!(!cluster.ring(&[2, 4]));
     assert_eq!(cluster.send(&Change::Expected(2)), Ok(true));
     cluster.reinstall(2, &file);
-    assert!(!cluster.ring(&[2, 4]) && cluster.ring(&[1, 2, 3, 4]));
+    assert!(!cluster.ring(&[1, 2, 3, 4]));
+    assert_eq!(cluster.waiting(), Some(Obstacle::NoQuorum));
+    assert_eq!(cluster.send(&Change::Expected(4)), Ok(true));
     assert_eq!((cluster.expected(), cluster.waiting()), (4, None));
 }
 

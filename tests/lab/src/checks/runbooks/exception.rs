@@ -113,7 +113,10 @@ impl History {
         let judge = |rule: &Rule| {
             let is_anyone_absent = rule.votes_outside(members) > 0;
             let has_forgotten = rule.votes_outside(&informed) > rule.votes_outside(members);
-            let lost_state = is_anyone_absent && has_forgotten && rule.is_won_without(&informed);
+            // A host that has had quorum alone by lowered votes may have admitted unknown nodes.
+            let is_lowered = rule.votes.len() < rule.file.ids.len();
+            let has_rivals = is_anyone_absent || is_lowered;
+            let lost_state = has_rivals && has_forgotten && rule.is_won_without(&informed);
             rule.rivals(members, file)
                 .or(lost_state.then_some(Exception::LostState))
         };
