@@ -165,6 +165,16 @@ impl Published<'_> {
         nodes
     }
 
+    /// By the voter set that the ring counts, which may be one that this node has not stored.
+    fn device_votes(&self) -> u32 {
+        let node = self.votes.node();
+        let known = node
+            .vote_state()
+            .map_or(&node.own().known, VoteState::known);
+        let set = known.decided.as_deref().unwrap_or(node.voter_set());
+        known.counted(set).rules().device_votes
+    }
+
     /// Publishes why the last request of a client was refused.
     pub(super) fn write_refusal(&self, reason: &str, map: &mut Map) {
         let node = self.votes.node();
@@ -237,7 +247,7 @@ impl Published<'_> {
         }
         let force = node.own().known.force().map(QuorumForce::from);
         map.set(FORCED, force.map(QuorumForce::warning).unwrap_or_default());
-        map.set(DEVICE_VOTES, node.counted_set().rules().device_votes);
+        map.set(DEVICE_VOTES, self.device_votes());
         map.set(QUORATE, u8::from(announced.is_quorate));
         if let Some(vote_state) = node.vote_state() {
             let verdict = vote_state.verdict();
