@@ -179,7 +179,7 @@ impl Published<'_> {
     pub(super) fn write_refusal(&self, reason: &str, map: &mut Map) {
         let node = self.votes.node();
         let advice = match node.vote_state() {
-            Some(state) if !state.verdict().is_quorate() => {
+            Some(state) if self.votes.needs_force() => {
                 format!("; {}", votes::advice::how_to_force(state))
             }
             _ if node.own().known.force().is_some() => {

@@ -192,9 +192,15 @@ impl<'a> Player<'a> {
         };
         // corosync accepts an `-e` that gives no quorum, and ours names the value that does.
         let is_futile = |it: &Partition| it.members.contains(&host) && !it.theirs.is_quorate;
-        let names_better = matches!(tool, Tool::Expected(_))
-            && refusal.contains("`corosync-quorumtool -e")
-            && partitions.iter().any(is_futile);
+        // Its `-v` counts by a file that absent nodes may not know.
+        let must_wait =
+            |it: &Partition| it.members.contains(&host) && self.history.exception_for(it).is_some();
+        let has_reason = match tool {
+            Tool::Expected(_) => partitions.iter().any(is_futile),
+            Tool::Votes(_) => partitions.iter().any(must_wait),
+            Tool::Reload | Tool::Status => false,
+        };
+        let names_better = has_reason && refusal.contains("`corosync-quorumtool -e");
         if !names_better && !partitions.iter().any(justifies) {
             return Err(Ending::Worse(Symptom::Refused, refusal));
         }
