@@ -349,13 +349,7 @@ impl NodeVotes {
     /// members, before its answer to the reload. If the configuration ends first, so does the reload.
     #[must_use]
     pub fn read(&self, settings: &Settings) -> Option<Change> {
-        let mut wish = Wish::of(settings);
-        // This file is refused in order to keep quorum. So only the nodes that it adds are feared,
-        // and not that the absent voters lose their state directories, too.
-        if self.device_obstacle(settings).is_some() {
-            let voters = self.voter_set().seats().iter().map(|seat| seat.node);
-            wish.invited.extend(voters);
-        }
+        let wish = Wish::of(settings);
         (wish != self.own.wish || self.own.unapplied.is_some()).then_some(Change::Read(wish))
     }
 

@@ -8,8 +8,8 @@ pub enum Obstacle {
     /// Only a ring with quorum changes the voter set.
     #[error("this partition has no quorum by the votes that the cluster has last agreed on")]
     NoQuorum,
-    /// No member has stored a voter set, so the quorum device counts only if the absent nodes could
-    /// not win with it.
+    /// No member has stored a voter set, so the members need more than half of all votes without
+    /// the quorum device.
     #[error("these nodes have no stored votes, so the quorum device does not count yet")]
     NotFounded,
     /// The members would lose quorum.

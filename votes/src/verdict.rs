@@ -477,7 +477,7 @@ impl<'a> Tally<'a> {
             .map(|seat| seat.node)
             .collect();
         // Nodes that have just started win no tie.
-        let reason = count(file, may_found, Cast::Nothing).reason;
+        let reason = count_founders(file, may_found).reason;
         let could_found =
             !wish.wait_for_all && matches!(reason, Reason::Majority | Reason::TwoNode);
         if could_found && !new.is_empty() {
@@ -530,13 +530,8 @@ impl<'a> Tally<'a> {
     }
 
     /// The verdict of one voter set on the members.
-    fn count(&self, set: &VoterSet, mut cast: Cast) -> Verdict {
+    fn count(&self, set: &VoterSet, cast: Cast) -> Verdict {
         let is_whole = self.is_whole(set);
-        // A node that has lost its state directory has only its file, which may be old. The device
-        // would not notice that.
-        if set.version == Version::default() && !is_whole && self.others_win(set) {
-            cast = Cast::Nothing;
-        }
         let held = self.held(set);
         let stand_ins = self.stand_ins(set);
         let has = |seat: &Seat| {
@@ -544,6 +539,13 @@ impl<'a> Tally<'a> {
                 || held.binary_search(&seat.node).is_ok()
                 || stand_ins.values().any(|node| *node == seat.node)
         };
+        let is_unfounded = set.version == Version::default();
+        if is_unfounded && set.rules().device_votes > 0 && !set.seats().iter().all(has) {
+            let founders = count_founders(set, has);
+            if !founders.is_quorate() {
+                return founders;
+            }
+        }
         let by_files = || self.with_files(count_listed(set, &has, cast), cast);
         let verdict = count(&set.adjusted(), has, cast);
         if set.adjustment().is_some() && !self.is_remembered {
@@ -796,6 +798,21 @@ fn could_win(set: &VoterSet, has: &dyn Fn(&Seat) -> bool) -> bool {
         cast = Cast::Nothing;
     }
     count(&set.adjusted(), has, cast).is_quorate() || count_listed(set, has, cast).is_quorate()
+}
+
+/// The verdict on nodes without stored votes, while others are absent. Their file may be old, or may
+/// have been refused. The device would not notice that, and could vote for nodes that count by
+/// another file. So they need more than half of all votes without it.
+fn count_founders(file: &VoterSet, has: impl Fn(&Seat) -> bool) -> Verdict {
+    let verdict = count(file, has, Cast::Nothing);
+    if verdict.reason != Reason::Majority || 2 * verdict.total > verdict.expected {
+        return verdict;
+    }
+    Verdict {
+        reason: Reason::TooFew { missing: 1 },
+        quorum: verdict.total + 1,
+        ..verdict
+    }
 }
 
 /// The verdict by the listed votes of the seats and the device. Two partitions cannot both win by

@@ -467,23 +467,25 @@ fn new_nodes_that_cannot_found_a_cluster_cost_no_quorum() {
     }
 }
 
+/// `count` nodes with corosync-qdevice, `ffsplit`, and the server `id`.
+fn served(count: u32, id: u64) -> Options {
+    let server = Some(DeviceServer {
+        id,
+        needs_half: true,
+    });
+    let device = Some(DeviceOptions {
+        votes: Some(1),
+        server,
+        ..DeviceOptions::default()
+    });
+    Options {
+        device,
+        ..options(count)
+    }
+}
+
 #[test]
 fn a_file_must_not_cost_a_vote_of_qdevice_that_is_needed() {
-    let served = |count, id| {
-        let server = Some(DeviceServer {
-            id,
-            needs_half: true,
-        });
-        let device = Some(DeviceOptions {
-            votes: Some(1),
-            server,
-            ..DeviceOptions::default()
-        });
-        Options {
-            device,
-            ..options(count)
-        }
-    };
     let mut cluster = Cluster::of(&served(2, 1));
     for (members, refused) in [(&[1, 2][..], [false; 3]), (&[1], [false, true, true])] {
         cluster.ring_with_device(members);
@@ -491,11 +493,21 @@ fn a_file_must_not_cost_a_vote_of_qdevice_that_is_needed() {
         let obstacles = files.map(|next| cluster.nodes[&1].device_obstacle(&settings(&next)));
         assert_eq!(obstacles.map(|it| it.is_some()), refused);
     }
-    assert!(
-        cluster.refuse(&served(3, 1)),
-        "node 3 cannot found a cluster alone"
-    );
-    assert!(!cluster.refuse(&served(5, 1)), "nodes 3 to 5 can");
+}
+
+#[test]
+fn a_file_that_is_refused_for_qdevice_founds_no_second_cluster() {
+    for (count, keeps_quorum) in [(3, true), (4, false), (5, false)] {
+        let mut cluster = Cluster::of(&served(2, 1));
+        cluster.ring_with_device(&[1]);
+        assert_eq!(cluster.refuse(&served(count, 1)), keeps_quorum);
+
+        let others: Vec<u32> = (2..=count).collect();
+        cluster.reinstall(2, &served(count, 1));
+        cluster.start(&others[1..], &served(count, 1));
+        assert_eq!(cluster.ring(&others), !keeps_quorum);
+        assert_eq!(cluster.ring_with_device(&others), !keeps_quorum);
+    }
 }
 
 #[test]
