@@ -399,16 +399,18 @@ impl<'a> Tally<'a> {
             .filter(is_named)
     }
 
-    fn decide(&self, cast: &dyn Fn(&VoterSet) -> Cast) -> Verdict {
-        // A reason against quorum is reported before one for it, and a special reason before a
-        // plain majority.
-        let rank = |verdict: &Verdict| (verdict.is_quorate(), verdict.reason == Reason::Majority);
-        let is_member = |seat: &Seat| self.member(seat.node).is_some();
-        let worst = self
-            .sets
+    /// The voter set whose verdict is reported, with that verdict. A reason against quorum is
+    /// reported before one for it, and a special reason before a plain majority.
+    fn worst_set(&self, cast: &dyn Fn(&VoterSet) -> Cast) -> Option<(&VoterSet, Verdict)> {
+        self.sets
             .iter()
-            .map(|set| self.without_early_tie(self.count(set, cast(set))))
-            .min_by_key(rank);
+            .map(|set| (&**set, self.without_early_tie(self.count(set, cast(set)))))
+            .min_by_key(|(_, verdict)| (verdict.is_quorate(), verdict.reason == Reason::Majority))
+    }
+
+    fn decide(&self, cast: &dyn Fn(&VoterSet) -> Cast) -> Verdict {
+        let is_member = |seat: &Seat| self.member(seat.node).is_some();
+        let worst = self.worst_set(cast).map(|(_, verdict)| verdict);
         let nobody = Verdict {
             reason: Reason::Nobody,
             expected: 0,
@@ -674,24 +676,54 @@ impl<'a> Tally<'a> {
         stand_ins
     }
 
+    /// The members that count for a seat of `set`, each with that seat.
+    fn seats_by_member(&self, set: &VoterSet) -> BTreeMap<u32, u32> {
+        let is_whole = self.is_whole(set);
+        let stand_ins = self.stand_ins(set);
+        let seat = |member: &&VoteReport| {
+            let has_own = is_whole && set.seat(member.node).is_some();
+            let seat = self
+                .seat_of(set, member)
+                .or(stand_ins.get(&member.node).copied())
+                .or(has_own.then_some(member.node))?;
+            Some((member.node, seat))
+        };
+        self.members.iter().filter_map(seat).collect()
+    }
+
     /// The members that have no vote in a voter set in force, although their own file gives them
     /// one.
     pub fn without_vote(&self) -> Vec<u32> {
         let mut without_vote = BTreeSet::new();
         for set in &self.sets {
-            let is_whole = self.is_whole(set);
-            let stand_ins = self.stand_ins(set);
+            let seats = self.seats_by_member(set);
             for member in &self.members {
-                let has_seat = self.seat_of(set, member).is_some()
-                    || stand_ins.contains_key(&member.node)
-                    || is_whole && set.seat(member.node).is_some();
                 let listed = member.wish.file.seat(member.node);
-                if !has_seat && listed.is_some_and(|seat| seat.votes > 0) {
+                if !seats.contains_key(&member.node) && listed.is_some_and(|seat| seat.votes > 0) {
                     without_vote.insert(member.node);
                 }
             }
         }
         without_vote.into_iter().collect()
+    }
+
+    /// What each member adds to [`Verdict::total`]. The rest of it is from the quorum device.
+    pub fn counted_votes(&self) -> BTreeMap<u32, u32> {
+        let Some((listed, verdict)) = self.worst_set(&|set| self.cast(set)) else {
+            return BTreeMap::new();
+        };
+        let seats = self.seats_by_member(listed);
+        let has = |seat: &Seat| seats.values().any(|node| *node == seat.node);
+        // Members that remember adjusted votes may still win by the listed ones.
+        let adjusted = listed.adjusted();
+        let is_adjusted =
+            self.is_remembered && count(&adjusted, has, self.cast(listed)).total == verdict.total;
+        let set: &VoterSet = if is_adjusted { &adjusted } else { listed };
+        let votes = |node| Some(set.seat(*seats.get(&node)?)?.votes);
+        self.members
+            .iter()
+            .map(|member| (member.node, votes(member.node).unwrap_or(0)))
+            .collect()
     }
 
     /// Whether all seats of `set` count, although members with new state directories have taken the

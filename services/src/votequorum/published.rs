@@ -1,7 +1,5 @@
 //! What votequorum publishes in cmap and in the admin API.
 
-use std::collections::BTreeSet;
-
 use api::{Device, NodeState, Quorum, QuorumForce, QuorumOption, Wait, milliseconds};
 use ipc::message::cmap::Key;
 use protocol::{Instant, NodeId};
@@ -149,32 +147,6 @@ impl Published<'_> {
         });
     }
 
-    /// The members whose votes do not count. That includes a node that has returned after
-    /// last_man_standing or force has taken its votes: only a ring with quorum gives them back.
-    fn without_vote(&self, state: &VoteState) -> BTreeSet<u32> {
-        let mut nodes = BTreeSet::from_iter(state.tally().without_vote());
-        if !state.verdict().is_quorate() {
-            let counted = self.votes.node().counted_set();
-            let emptied = counted.seats().iter().filter(|seat| seat.votes == 0);
-            nodes.extend(
-                emptied
-                    .map(|seat| seat.node)
-                    .filter(|node| state.member(*node).is_some()),
-            );
-        }
-        nodes
-    }
-
-    /// By the voter set that the ring counts, which may be one that this node has not stored.
-    fn device_votes(&self) -> u32 {
-        let node = self.votes.node();
-        let known = node
-            .vote_state()
-            .map_or(&node.own().known, VoteState::known);
-        let set = known.decided.as_deref().unwrap_or(node.voter_set());
-        known.counted(set).rules().device_votes
-    }
-
     /// Publishes why the last request of a client was refused.
     pub(super) fn write_refusal(&self, reason: &str, map: &mut Map) {
         let node = self.votes.node();
@@ -213,7 +185,7 @@ impl Published<'_> {
         const WITHOUT_VOTE: Key = Key::constant("runtime.quorum.without_vote");
         const OBSTACLE: Key = Key::constant("runtime.quorum.waiting");
         const FORCED: Key = Key::constant("runtime.quorum.forced");
-        const DEVICE_VOTES: Key = Key::constant("runtime.quorum.device_votes");
+        const COUNTED: Key = Key::constant("runtime.quorum.counted_votes");
         const CHANGING: Key = Key::constant("runtime.quorum.changing");
 
         let node = self.votes.node();
@@ -247,7 +219,6 @@ impl Published<'_> {
         }
         let force = node.own().known.force().map(QuorumForce::from);
         map.set(FORCED, force.map(QuorumForce::warning).unwrap_or_default());
-        map.set(DEVICE_VOTES, self.device_votes());
         map.set(QUORATE, u8::from(announced.is_quorate));
         if let Some(vote_state) = node.vote_state() {
             let verdict = vote_state.verdict();
@@ -257,7 +228,8 @@ impl Published<'_> {
                 votes::advice::lost_tie(vote_state).unwrap_or_default(),
             );
             map.set(MISSING, verdict.quorum.saturating_sub(verdict.total));
-            let without_vote = self.without_vote(vote_state);
+            map.set(COUNTED, counted_votes(vote_state));
+            let without_vote = vote_state.tally().without_vote();
             let without_vote: Vec<String> = without_vote.iter().map(u32::to_string).collect();
             map.set(WITHOUT_VOTE, without_vote.join(" "));
         }
@@ -281,4 +253,16 @@ impl Published<'_> {
             map.set(QUORUM_PENDING, pending.unwrap_or_default());
         }
     }
+}
+
+/// The parts of the total as `NODE:VOTES`, separated by spaces. Node 0 is the quorum device.
+fn counted_votes(state: &VoteState) -> String {
+    let mut counted = state.tally().counted_votes();
+    let of_members = counted.values().sum();
+    counted.insert(0, state.verdict().total.saturating_sub(of_members));
+    let parts: Vec<String> = counted
+        .iter()
+        .map(|(node, votes)| format!("{node}:{votes}"))
+        .collect();
+    parts.join(" ")
 }

@@ -118,6 +118,7 @@ impl Cluster {
                 .proposal()
                 .filter(|proposal| !announced.contains(*proposal));
             let Some(proposal) = proposal.cloned() else {
+                self.assert_votes_add_up();
                 return self.state().verdict().is_quorate();
             };
             for node in writers {
@@ -126,6 +127,17 @@ impl Cluster {
             }
             announced.push(proposal);
         }
+    }
+
+    /// The total is the votes of the members, and those of a device or none.
+    fn assert_votes_add_up(&self) {
+        let tally = self.state().tally();
+        let of_members: u32 = tally.counted_votes().values().sum();
+        let rest = self.state().verdict().total - of_members;
+        let is_device = |set: &Arc<VoterSet>| {
+            rest == set.rules().device_votes || rest == set.adjusted().rules().device_votes
+        };
+        assert!(rest == 0 || tally.sets().iter().any(is_device));
     }
 
     fn deliver(&mut self, sender: u32, change: &Change) -> Result<Verdict, Refusal> {

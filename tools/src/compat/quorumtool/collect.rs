@@ -1,6 +1,6 @@
 //! Queries the daemon.
 
-use std::net::IpAddr;
+use std::{collections::BTreeMap, net::IpAddr};
 
 use corosync_client::{
     Error, cfg, cmap, quorum,
@@ -112,9 +112,7 @@ impl Services {
             .as_ref()
             .is_some_and(|own| own.flags.contains(InfoFlags::QDEVICE_CAST_VOTE));
         let mut device = votes.as_ref().and_then(|own| device_in(own, casts));
-        // libvotequorum reports the listed votes of these, because corosync-qdevice insists on that.
-        let without_vote = self.text("without_vote").unwrap_or_default();
-        let has_vote = |node: u32| without_vote.split(' ').all(|word| word.parse() != Ok(node));
+        let counted = self.counted_votes();
         let mut list = Vec::new();
         for &nodeid in members {
             let info = match &self.votequorum {
@@ -126,8 +124,8 @@ impl Services {
             list.push(Member {
                 nodeid,
                 votes: match &info {
-                    Some(info) if has_vote(nodeid) => info.votes,
-                    _ => 0,
+                    Some(info) => counted.get(&nodeid).copied().unwrap_or(info.votes),
+                    None => 0,
                 },
                 flags: info.map_or(InfoFlags::default(), |info| info.flags),
                 node: configured
@@ -138,10 +136,9 @@ impl Services {
             });
         }
         if let Some(device) = &mut device
-            && device.casts
-            && let Ok(cmap::Value::U32(counted)) = self.cmap.get("runtime.quorum.device_votes")
+            && let Some(&votes) = counted.get(&0)
         {
-            device.cast = counted;
+            device.cast = votes;
         }
         Ok(Report {
             forced: self.text("forced"),
@@ -156,6 +153,17 @@ impl Services {
             votes,
             members: list,
         })
+    }
+
+    /// The votes that count, by node; 0 is the quorum device. libvotequorum reports the listed votes
+    /// in place of none, because corosync-qdevice insists on that.
+    fn counted_votes(&self) -> BTreeMap<u32, u32> {
+        let parse = |part: &str| {
+            let (node, votes) = part.split_once(':')?;
+            Some((node.parse().ok()?, votes.parse().ok()?))
+        };
+        let text = self.text("counted_votes").unwrap_or_default();
+        text.split(' ').filter_map(parse).collect()
     }
 
     /// A text below `runtime.quorum`, unless it is empty.

@@ -612,3 +612,22 @@ fn a_forced_node_is_told_the_way_out_when_one_that_has_returned_fails_again() {
     assert!(cluster.ring(&[1, 2]) && !cluster.ring(&[1]));
     assert_eq!(cluster.waiting(), Some(Obstacle::NoQuorum));
 }
+
+#[test]
+fn a_node_that_returns_counts_only_when_a_ring_can_give_its_vote_back() {
+    let device = Some(DeviceOptions {
+        votes: Some(2),
+        ..DeviceOptions::default()
+    });
+    let mut cluster = Cluster::of(&Options {
+        device,
+        ..options(3)
+    });
+    cluster.ring_with_device(&[3]);
+    assert_eq!(cluster.send(&Change::Expected(4)), Ok(true));
+    for (members, votes) in [(&[1, 3][..], &[0, 1][..]), (&[1, 2, 3], &[1, 1, 1])] {
+        cluster.ring_with_device(members);
+        let counted = cluster.state().tally().counted_votes();
+        assert_eq!(Vec::from_iter(counted.into_values()), votes);
+    }
+}
