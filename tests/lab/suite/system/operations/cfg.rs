@@ -14,12 +14,14 @@ use std::{
 };
 
 use lab::{
-    Cluster, Ended, Flavour, HANG, NodeNumber, Process, Spec, eventually, sandbox, system_tests,
+    Cluster, Ended, Flavour, HANG, NodeNumber, Process, Spec, eventually,
+    qdevice::{self, DeviceSpec, Qdevice, Qnetd},
+    sandbox, system_tests,
 };
 use rustix::process::Signal;
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
-    use sandbox::Need::{DebianCorosync, Libcfg};
+    use sandbox::Need::{DebianCorosync, Libcfg, Qdevice};
     system_tests![
         [DebianCorosync, Libcfg] a_client_that_objects_keeps_a_node_up_unless_it_is_forced,
         [DebianCorosync, Libcfg] a_client_that_agrees_or_goes_away_lets_a_node_end,
@@ -31,6 +33,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [DebianCorosync] the_log_goes_to_another_place_after_a_reload,
         [DebianCorosync] a_file_that_only_one_node_has_is_refused,
         [DebianCorosync] new_nodes_that_start_with_a_refused_file_are_the_only_ones_with_quorum,
+        [Qdevice] nodes_that_start_with_a_file_refused_for_qdevice_found_no_cluster,
         [DebianCorosync] a_node_joins_after_a_reload_and_without_a_restart_of_the_others,
         [] a_new_cluster_key_reaches_all_nodes_and_is_there_after_a_restart,
         [] a_signal_reloads_too,
@@ -436,6 +439,9 @@ fn new_nodes_that_start_with_a_refused_file_are_the_only_ones_with_quorum() {
             errors.contains("Waiting: the file of a node adds nodes 3, 4, 5"),
             "{errors}"
         );
+        let ctl = sandbox::program("corosyncctl");
+        let (_, _, errors) = run(cluster, 1, ctl.to_str().expect("UTF-8"), &["reload"]);
+        assert!(errors.contains("waiting: the file of a node"), "{errors}");
     };
 
     let renamed = first.replace("cluster_name = \"", "cluster_name = \"other-");
@@ -454,6 +460,51 @@ fn new_nodes_that_start_with_a_refused_file_are_the_only_ones_with_quorum() {
     cluster.node(2).edit_config(|_| second);
     assert_eq!(cfgtool(&cluster, 1, &["-R"]).0, Some(0));
     wait_quorate(&cluster, &[1, 2, 3, 4, 5]);
+}
+
+fn nodes_that_start_with_a_file_refused_for_qdevice_found_no_cluster() {
+    let mut cluster = Cluster::new(Spec {
+        flavour: Flavour::Ours,
+        hosts: true,
+        nodes: 3,
+        quorum: qdevice::settings(&DeviceSpec::default()),
+        ..Spec::default()
+    });
+    let qnetd = Qnetd::start(&cluster);
+    let whole = [1, 2].map(|number| {
+        let whole = fs::read_to_string(cluster.node(number).config()).expect("it has a file");
+        let third = whole.find("  node {\n    nodeid: 3").expect("a third node");
+        let pair = format!("{}}}\n", &whole[..third]);
+        cluster.node(number).edit_config(|_| pair);
+        cluster.start_node(number);
+        whole
+    });
+    cluster.wait_ring(&[1, 2]);
+    let _devices = [1, 2].map(|number| Qdevice::start(&cluster, number));
+    qnetd.wait_clients(&cluster, 2);
+    cluster.node_mut(2).kill();
+    cluster.host(2).clear();
+    cluster.wait_ring(&[1]);
+    wait_quorate(&cluster, &[1]);
+
+    for (number, text) in (1..).zip(whole) {
+        cluster.node(number).edit_config(|_| text);
+    }
+    let own = sandbox::program("corosync-cfgtool");
+    let (_, _, errors) = run(&cluster, 1, own.to_str().expect("UTF-8"), &["-R"]);
+    assert!(errors.contains("depends on corosync-qdevice"), "{errors}");
+
+    let state = cluster.node(2).directory().join("state");
+    fs::remove_dir_all(&state).expect("remove a state directory");
+    fs::create_dir(&state).expect("make a state directory");
+    cluster.network().cut(&[1], &[2, 3]);
+    cluster.start_node(2);
+    cluster.start_node(3);
+    cluster.wait_ring(&[2, 3]);
+    let shown = cluster.run_on(2, sandbox::program("corosync-quorumtool"), ["-s"]);
+    let shown = String::from_utf8_lossy(&shown.stdout);
+    assert!(shown.contains("have no stored votes"), "{shown}");
+    assert!(is_quorate(&cluster, 1) && !is_quorate(&cluster, 2));
 }
 
 fn is_quorate(cluster: &Cluster, number: NodeNumber) -> bool {
