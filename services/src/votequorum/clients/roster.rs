@@ -113,7 +113,10 @@ impl Roster {
         let votes = adjusted.or(vote_report.given_votes).unwrap_or(listed);
         let listed_device_votes = settings
             .device
-            .map(|device| device.votes)
+            .map(|device| match device.server {
+                Some(server) if server.needs_half => device.votes.max(1),
+                _ => device.votes,
+            })
             .filter(|votes| *votes > 0);
         Some(Info {
             nodeid,
