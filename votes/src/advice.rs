@@ -11,6 +11,10 @@ pub fn explain(state: &VoteState, obstacle: &Obstacle) -> String {
         return text;
     }
     let tally = state.tally();
+    let has_device = tally.sets().iter().any(|set| set.rules().device_votes > 0);
+    if has_device && matches!(obstacle, Obstacle::OthersCouldWin(_)) {
+        text += " and the quorum device";
+    }
     let without_vote = tally.without_vote();
     if !without_vote.is_empty() {
         let _ = write!(

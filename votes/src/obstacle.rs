@@ -25,10 +25,7 @@ pub enum Obstacle {
     LosesDevice,
     /// Voters that are absent, or were replaced by a machine at another address, could still win a
     /// voter set in force.
-    #[error(
-        "{} could still get quorum from the quorum device with the old votes",
-        list(.0)
-    )]
+    #[error("{} could still get quorum with the old votes", list(.0))]
     OthersCouldWin(Vec<u32>),
     /// The file lists these new nodes, and the absent nodes could found a second cluster with it.
     /// There is no quorum while it is in use.
