@@ -48,7 +48,11 @@ pub fn explain(state: &VoteState, obstacle: &Obstacle) -> String {
     if let Obstacle::NewNodesCouldWin(_) = obstacle {
         text += "; or stop the new nodes, restore the file and reload";
     }
-    format!("{text}; {}", how_to_force(state))
+    let _ = write!(text, "; {}", how_to_force(state));
+    if *obstacle == Obstacle::LosesDevice {
+        text += "; a reload ends that force, unless it is `corosyncctl quorum force --permanent`";
+    }
+    text
 }
 
 /// Why the tie-breaker or corosync-qdevice gives no quorum to the members, and the way out. An
