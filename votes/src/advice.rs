@@ -23,6 +23,10 @@ pub fn explain(state: &VoteState, obstacle: &Obstacle) -> String {
             list(&without_vote)
         );
     }
+    if state.verdict().is_quorate() && tally.risks_second_cluster() {
+        text += "; absent nodes that are reinstalled and start out of reach with this file would \
+                 cause split brain";
+    }
     let absent: BTreeSet<u32> = tally
         .sets()
         .iter()

@@ -461,28 +461,45 @@ impl<'a> Tally<'a> {
         })
     }
 
-    fn why_binding(&self, wish: &Wish) -> Option<Obstacle> {
-        let file = &wish.file;
-        if self.sets.iter().any(|set| set.has_votes_of(file)) {
-            return None;
-        }
-        // Any absent node may be without stored votes: it is new, or was reinstalled.
+    fn is_in_force(&self, file: &VoterSet) -> bool {
+        self.sets.iter().any(|set| set.has_votes_of(file))
+    }
+
+    /// The absent nodes, if they could found a cluster on this file without stored votes. Any of
+    /// them may be without: it is new, or was reinstalled.
+    fn founders<'w>(&self, wish: &'w Wish) -> Vec<&'w Seat> {
         let may_found =
             |seat: &Seat| self.member(seat.node).is_none() && !wish.invited.contains(&seat.node);
+        // Nodes that have just started win no tie.
+        let reason = count_founders(&wish.file, may_found).reason;
+        if wish.wait_for_all || !matches!(reason, Reason::Majority | Reason::TwoNode) {
+            return Vec::new();
+        }
+        let seats = wish.file.seats().iter();
+        seats.filter(|seat| may_found(seat)).collect()
+    }
+
+    /// Whether the file of a member waits, and would give quorum to absent nodes that are reinstalled.
+    pub(crate) fn risks_second_cluster(&self) -> bool {
+        let mut wishes = self.members.iter().map(|member| &member.wish);
+        wishes.any(|wish| !self.is_in_force(&wish.file) && !self.founders(wish).is_empty())
+    }
+
+    fn why_binding(&self, wish: &Wish) -> Option<Obstacle> {
+        let file = &wish.file;
+        if self.is_in_force(file) {
+            return None;
+        }
         let has_never_joined = |seat: &&Seat| {
             let mut holders = self.sets.iter().map(|set| set.seat(seat.node)?.holder);
             holders.all(|holder| holder.is_none())
         };
-        let founders = file.seats().iter().filter(|seat| may_found(seat));
+        let founders = self.founders(wish).into_iter();
         let new: Vec<u32> = founders
             .filter(has_never_joined)
             .map(|seat| seat.node)
             .collect();
-        // Nodes that have just started win no tie.
-        let reason = count_founders(file, may_found).reason;
-        let could_found =
-            !wish.wait_for_all && matches!(reason, Reason::Majority | Reason::TwoNode);
-        if could_found && !new.is_empty() {
+        if !new.is_empty() {
             return Some(Obstacle::NewNodesCouldWin(new));
         }
         let is_pair = self.sets.iter().any(|set| set.rules().two_node);

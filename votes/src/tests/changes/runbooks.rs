@@ -631,3 +631,19 @@ fn a_node_that_returns_counts_only_when_a_ring_can_give_its_vote_back() {
         assert_eq!(Vec::from_iter(counted.into_values()), votes);
     }
 }
+
+#[test]
+fn a_file_that_waits_warns_if_reinstalled_nodes_would_have_quorum_by_it() {
+    for (votes_of_absent, is_risk) in [(2, false), (3, true)] {
+        let mut cluster = Cluster::of(&options(3));
+        cluster.ring(&[1, 2]);
+        let mut file = options(3);
+        file.nodes[2].votes = votes_of_absent;
+        assert!(cluster.reload(&file));
+        let advice = advice::explain(cluster.state(), &cluster.waiting().expect("it waits"));
+        assert_eq!(advice.contains("split brain"), is_risk, "{advice}");
+
+        cluster.reinstall(3, &file);
+        assert_eq!(cluster.ring(&[3]), is_risk);
+    }
+}
