@@ -126,6 +126,11 @@ impl Qnetd {
         );
     }
 
+    /// Whether qnetd has not ended.
+    pub fn is_running(&mut self) -> bool {
+        self.process.is_running()
+    }
+
     /// Kills qnetd with SIGKILL.
     pub fn kill(&mut self) {
         self.process.signal(Signal::KILL);

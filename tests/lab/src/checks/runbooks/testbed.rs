@@ -178,6 +178,11 @@ impl Testbed {
         history.iter().rfind(|it| it.kind == "quorum")
     }
 
+    /// Whether corosync-qnetd has ended without a step that says so.
+    pub(super) fn has_qnetd_crashed(&mut self) -> bool {
+        self.qnetd.as_mut().is_some_and(|it| !it.is_running())
+    }
+
     /// Whether the last answer of corosync-qnetd, with `lms`, was that another partition has its vote.
     pub(super) fn has_qnetd_chosen_others(&self) -> bool {
         let log = fs::read_to_string(self.cluster.node(1).directory().join("qnetd.log"));

@@ -308,6 +308,10 @@ impl<'a> Player<'a> {
             self.theirs
                 .check_alive(&self.site)
                 .map_err(Ending::NoReference)?;
+            // That is a fault which only one of the clusters has had.
+            if self.ours.has_qnetd_crashed() || self.theirs.has_qnetd_crashed() {
+                return Err(Ending::NoReference("corosync-qnetd has ended".to_owned()));
+            }
             match self.look(since_ns) {
                 Err(_) if Instant::now() < deadline => thread::sleep(LOOK_PERIOD),
                 Err(Ending::Worse(..)) if self.ours.has_removed_member(&self.site) => {
