@@ -23,6 +23,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [Qdevice, Libquorum] a_device_gives_its_vote_to_one_side_of_a_partition,
         [Qdevice, Libquorum] a_lost_device_no_longer_counts_as_a_vote,
         [Qdevice, Libquorum] a_device_behind_tls_keeps_one_of_two_nodes_quorate,
+        [Qdevice, Libquorum] a_device_keeps_running_beside_a_single_node,
         [Qdevice, Libquorum] the_last_of_three_nodes_is_quorate_by_the_algorithm_lms,
         [Qdevice, Libquorum] the_half_whose_heuristics_pass_is_quorate_after_a_partition,
     ]
@@ -138,6 +139,17 @@ fn a_device_behind_tls_keeps_one_of_two_nodes_quorate() {
         "{info:?}"
     );
     assert!(devices[0].is_running());
+}
+
+/// Its vote is needed as soon as a second node is added.
+fn a_device_keeps_running_beside_a_single_node() {
+    let cluster = cluster_of(1, &DeviceSpec::default());
+    let _qnetd = Qnetd::start(&cluster);
+    let mut watch = cluster.watch(1, 1, false);
+    let mut device = Qdevice::start(&cluster, 1);
+    let votes = || (watch.info().flags & QDEVICE_FLAGS == QDEVICE_VOTES).then_some(());
+    eventually(HANG, votes).expect("the device votes");
+    assert!(device.is_running());
 }
 
 fn the_last_of_three_nodes_is_quorate_by_the_algorithm_lms() {
