@@ -101,16 +101,23 @@ pub(crate) fn join_repetitions<'a>(
     let fencings = pacemaker.flat_map(|it| &it.fencings);
     let fenced =
         Vec::from_iter(fencings.map(|it| timeline.corrected(timeline.local.node, it.time_ms)));
+    // A fencing follows or causes each sudden end of a daemon, even if Pacemaker has lost its record,
+    // which is only in the memory of the other nodes.
     let fences = timeline.facts.pacemaker.iter().any(|it| it.fences);
+    let sudden_ends: Vec<&Symptom<'_>> = groups
+        .iter()
+        .flat_map(|it| it.symptoms.iter().copied())
+        .filter(|it| fences && matches!(it.cause, Cause::Crashed | Cause::Rebooted))
+        .collect();
     let mut joined: Vec<Group<'_>> = Vec::new();
     for mut group in groups {
         let start = group.start();
-        // A fencing ends a story. One follows each crash, even if Pacemaker has lost its record,
-        // which is only in the memory of the other nodes.
+        // A fencing ends a story.
         let is_open = |it: &Group<'_>| {
-            let has_crashed = matches!(it.cause(), Cause::Crashed | Cause::Rebooted);
-            let is_recorded = fenced.iter().any(|at| (it.start()..start).contains(at));
-            !(is_recorded || fences && has_crashed)
+            let since = it.start()..start;
+            let is_within =
+                |end: &&Symptom<'_>| it.involves(end.from) && since.contains(&end.start);
+            !fenced.iter().any(|at| since.contains(at)) && !sudden_ends.iter().any(is_within)
         };
         while let Some(index) = joined
             .iter()

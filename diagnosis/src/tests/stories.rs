@@ -241,6 +241,29 @@ fn the_survivor_of_a_split_pair_tells_who_was_missing() {
 }
 
 #[test]
+fn a_fencing_ends_a_story_even_if_its_record_is_lost() {
+    for (fences, incidents) in [(true, 2), (false, 1)] {
+        let mut cluster = Cluster::new(2);
+        for (at, fenced) in [(10.0, 1), (50.0, 2)] {
+            cluster.cut(at, &[1], &[2]);
+            cluster.start(fenced, at + 20.0, PreviousRun::Crashed, Some(at + 10.0));
+            cluster.heal(at + 21.0);
+        }
+        let pacemaker = Pacemaker {
+            fences,
+            ..Pacemaker::default()
+        };
+        let facts = Facts {
+            pacemaker: Some(pacemaker),
+            ..cluster.facts(1)
+        };
+        let mut found = diagnose(&facts).incidents;
+        found.retain(|it| it.problem.cause == Cause::Disconnected);
+        assert_eq!(found.len(), incidents, "{found:#?}");
+    }
+}
+
+#[test]
 fn force_is_advised_only_if_the_absent_nodes_were_fenced() {
     let mut cluster = Cluster::new(3);
     cluster.lose(10.0, &[1, 2], &[3], PeerLoss::Silent);
