@@ -282,8 +282,9 @@ const IS_GRANTED: &str = "crm_ticket --ticket site --get-attr granted | grep tru
 
 const IS_IN_MAINTENANCE: &str = r#"crm_mon -1 --output-as=xml | grep -q 'maintenance-mode="true"'"#;
 
-/// Makes each start of pacemaker create `/shared/held`, and wait until that is removed. It stands
-/// for a slow service that pacemaker's resources need.
+/// Makes the next start of pacemaker create `/shared/held`, and wait until that is removed. It
+/// stands for a slow service that pacemaker's resources need, and stays active as such a service
+/// does: the agent may ask for pacemaker's start again when the file is gone.
 const HOLD_PACEMAKER: &str = r#"
     cat >/run/systemd/system/hold.service <<'END'
 [Unit]
@@ -291,7 +292,9 @@ Before=pacemaker.service
 After=corosync.service
 [Service]
 Type=oneshot
+RemainAfterExit=yes
 ExecStart=sh -c 'touch /shared/held; while [ -e /shared/held ]; do sleep 0.1; done'
 END
     systemctl add-wants --runtime pacemaker.service hold.service
+    systemctl stop hold.service
 "#;
