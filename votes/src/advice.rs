@@ -23,10 +23,6 @@ pub fn explain(state: &VoteState, obstacle: &Obstacle) -> String {
             list(&without_vote)
         );
     }
-    if state.verdict().is_quorate() && tally.risks_second_cluster() {
-        text += "; absent nodes that are reinstalled and start out of reach with this file would \
-                 cause split brain";
-    }
     let absent: BTreeSet<u32> = tally
         .sets()
         .iter()
@@ -49,8 +45,8 @@ pub fn explain(state: &VoteState, obstacle: &Obstacle) -> String {
     ) {
         text += "; or restore the file and reload";
     }
-    if let Obstacle::NewNodesCouldWin(_) = obstacle {
-        text += "; or stop the new nodes, restore the file and reload";
+    if let Obstacle::AbsentCouldFound(_) = obstacle {
+        text += "; or stop those nodes, restore the file and reload";
     }
     let _ = write!(text, "; {}", how_to_force(state));
     if *obstacle == Obstacle::LosesDevice {

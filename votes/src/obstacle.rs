@@ -27,14 +27,14 @@ pub enum Obstacle {
     /// voter set in force.
     #[error("{} could still get quorum with the old votes", list(.0))]
     OthersCouldWin(Vec<u32>),
-    /// The file lists these new nodes, and the absent nodes could found a second cluster with it.
+    /// These absent nodes could found a second cluster with the file, if they have no stored votes.
     /// There is no quorum while it is in use.
     #[error(
-        "the file of a node adds {}, and the absent nodes could form a cluster of their own with \
-         it, so the present nodes have no quorum; start new nodes before you list further ones",
+        "a changed file gives quorum to absent {} instead of the present nodes; if new or \
+         reinstalled, they could form a cluster of their own, so start them first",
         list(.0)
     )]
-    NewNodesCouldWin(Vec<u32>),
+    AbsentCouldFound(Vec<u32>),
     /// The file takes `two_node` out, and the members are too few without it. There is no quorum
     /// while it is in use.
     #[error("the file of a node has no two_node, and the present nodes have no quorum without it")]

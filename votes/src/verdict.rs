@@ -433,8 +433,8 @@ impl<'a> Tally<'a> {
     /// cases:
     ///
     /// - It has `two_node`, and the file has not. The other node may be running alone.
-    /// - One node lists two more, which get copies of its file, and reach only each other. They
-    ///   cannot tell that from a new cluster with one node down, so the old node has to give way.
+    /// - The absent nodes have quorum by the file. If they are new or reinstalled, and reach only
+    ///   each other, they cannot tell that from a new cluster. So the members have to give way.
     fn binding_files(&self) -> impl Iterator<Item = BindingFile<'a>> {
         let force = if self.is_remembered {
             self.sets.iter().filter_map(|set| set.force()).max()
@@ -467,22 +467,27 @@ impl<'a> Tally<'a> {
 
     /// The absent nodes, if they could found a cluster on this file without stored votes. Any of
     /// them may be without: it is new, or was reinstalled.
-    fn founders<'w>(&self, wish: &'w Wish) -> Vec<&'w Seat> {
+    fn founders(&self, wish: &Wish) -> Option<Vec<u32>> {
         let may_found =
             |seat: &Seat| self.member(seat.node).is_none() && !wish.invited.contains(&seat.node);
         // Nodes that have just started win no tie.
         let reason = count_founders(&wish.file, may_found).reason;
         if wish.wait_for_all || !matches!(reason, Reason::Majority | Reason::TwoNode) {
-            return Vec::new();
+            return None;
         }
-        let seats = wish.file.seats().iter();
-        seats.filter(|seat| may_found(seat)).collect()
+        let founders = wish.file.seats().iter().filter(|seat| may_found(seat));
+        Some(founders.map(|seat| seat.node).collect())
     }
 
-    /// Whether the file of a member waits, and would give quorum to absent nodes that are reinstalled.
-    pub(crate) fn risks_second_cluster(&self) -> bool {
-        let mut wishes = self.members.iter().map(|member| &member.wish);
-        wishes.any(|wish| !self.is_in_force(&wish.file) && !self.founders(wish).is_empty())
+    /// Whether these absent nodes may have got `file`: one of them is new in it, or all members that
+    /// it lists have read it. A file that only some have is stray, or has been superseded.
+    fn is_meant_for(&self, absent: &[u32], file: &VoterSet) -> bool {
+        let has_never_joined = |node: &u32| {
+            let mut holders = self.sets.iter().map(|set| set.seat(*node)?.holder);
+            holders.all(|holder| holder.is_none())
+        };
+        let mut listed = file.seats().iter().filter_map(|it| self.member(it.node));
+        absent.iter().any(has_never_joined) || listed.all(|member| member.has_read(file))
     }
 
     fn why_binding(&self, wish: &Wish) -> Option<Obstacle> {
@@ -490,17 +495,9 @@ impl<'a> Tally<'a> {
         if self.is_in_force(file) {
             return None;
         }
-        let has_never_joined = |seat: &&Seat| {
-            let mut holders = self.sets.iter().map(|set| set.seat(seat.node)?.holder);
-            holders.all(|holder| holder.is_none())
-        };
-        let founders = self.founders(wish).into_iter();
-        let new: Vec<u32> = founders
-            .filter(has_never_joined)
-            .map(|seat| seat.node)
-            .collect();
-        if !new.is_empty() {
-            return Some(Obstacle::NewNodesCouldWin(new));
+        let founders = self.founders(wish);
+        if let Some(founders) = founders.filter(|nodes| self.is_meant_for(nodes, file)) {
+            return Some(Obstacle::AbsentCouldFound(founders));
         }
         let is_pair = self.sets.iter().any(|set| set.rules().two_node);
         (is_pair && !file.rules().two_node).then_some(Obstacle::TwoNodeEnds)

@@ -415,8 +415,10 @@ impl Cluster {
                     .verdict()
                     .is_quorate()
         };
-        let had_quorum = tally.verdict().is_quorate()
-            && !((is_adjusted || needs_reinstalled()) && action == Action::Reload);
+        let may_give_way =
+            || is_adjusted || needs_reinstalled() || has_absent_majority(&self.files[file], &tally);
+        let had_quorum =
+            tally.verdict().is_quorate() && !(action == Action::Reload && may_give_way());
         let mut ring_state = VoteState::new(reports);
         let reload = |machine| {
             let role = self.role(machine, setting);
@@ -889,6 +891,13 @@ impl Model for Cluster {
             ),
         ]
     }
+}
+
+/// Whether the nodes outside a ring could found another cluster with a file, if they are reinstalled.
+fn has_absent_majority(file: &Settings, ring: &Tally<'_>) -> bool {
+    let seats = file.voter_set.seats().iter();
+    let absent = seats.filter(|seat| ring.member(seat.node).is_none());
+    2 * absent.map(|seat| seat.votes).sum::<u32>() > file.voter_set.expected()
 }
 
 fn node(machine: usize) -> u32 {

@@ -216,6 +216,13 @@ fn heavy(node: u32) -> Options {
     options
 }
 
+/// Node 3 has half of the votes.
+fn even() -> Options {
+    let mut options = options(3);
+    options.nodes[2].votes = 2;
+    options
+}
+
 fn pair() -> Options {
     Options {
         two_node: true,
@@ -265,20 +272,20 @@ fn a_file_that_would_end_quorum_waits_and_can_be_taken_back() {
     cluster.ring(&[1, 2]);
     let obstacle = Some(Obstacle::LosesQuorum {
         total: 2,
-        quorum: 4,
+        quorum: 3,
     });
-    assert_eq!(cluster.state().obstacle(&settings(&heavy(3))), obstacle);
-    assert!(cluster.reload(&heavy(3)));
+    assert_eq!(cluster.state().obstacle(&settings(&even())), obstacle);
+    assert!(cluster.reload(&even()));
     assert_eq!((cluster.expected(), cluster.waiting()), (3, obstacle));
     assert!(cluster.reload(&options(3)));
     assert_eq!(cluster.waiting(), None);
 
-    cluster.reload(&heavy(3));
-    cluster.start(&[3], &heavy(3));
+    cluster.reload(&even());
+    cluster.start(&[3], &even());
     assert!(cluster.ring(&[1, 2, 3]));
     assert_eq!(
         (cluster.expected(), cluster.waiting()),
-        (7, None),
+        (4, None),
         "it applies as soon as it can"
     );
 }
@@ -360,11 +367,12 @@ fn a_proposal_is_in_force_beside_the_old_set_until_enough_disks_have_it() {
     assert!(cluster.reload(&heavy(1)));
     assert_eq!(cluster.waiting(), Some(Obstacle::NotStored(vec![2, 3])));
     assert!(!cluster.ring(&[1]) && !cluster.ring(&[2, 3]) && cluster.ring(&[1, 2]));
-    cluster.start(&[2, 3], &heavy(1));
+    cluster.start(&[2, 3], &options(3));
     assert!(
         cluster.ring(&[2, 3]) && !cluster.ring(&[1]),
         "they have forgotten it"
     );
+    cluster.start(&[2, 3], &heavy(1));
 
     // One full disk holds up nothing.
     cluster.full = vec![3];
@@ -927,7 +935,7 @@ fn a_file_waits_for_its_own_obstacle_while_another_one_is_not_stored() {
             .to_string()
             .contains("on nodes 2, 3;")
     );
-    cluster.reload(&heavy(3));
+    cluster.reload(&even());
     assert!(matches!(
         cluster.waiting(),
         Some(Obstacle::LosesQuorum { .. })

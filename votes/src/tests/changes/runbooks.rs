@@ -303,9 +303,9 @@ fn two_node_ends_with_the_reload_that_takes_it_out() {
 #[test]
 fn a_pair_that_is_cut_has_one_side_once_two_node_is_taken_out() {
     let mut cluster = Cluster::of(&pair());
-    for node in [1, 2] {
+    for (node, other) in [(1, 2), (2, 1)] {
         assert!(cluster.ring(&[node]));
-        let obstacle = Some(Obstacle::NewNodesCouldWin(vec![3]));
+        let obstacle = Some(Obstacle::AbsentCouldFound(vec![other, 3]));
         assert_eq!(cluster.state().obstacle(&settings(&options(3))), obstacle);
         assert!(!cluster.reload(&options(3)));
         assert_eq!(cluster.waiting(), obstacle);
@@ -332,7 +332,7 @@ fn a_founder_that_has_never_started_counts_among_the_new_nodes() {
     assert!(cluster.ring(&[1, 2]) && !cluster.reload(&options(5)));
     assert_eq!(
         cluster.waiting(),
-        Some(Obstacle::NewNodesCouldWin(vec![3, 4, 5]))
+        Some(Obstacle::AbsentCouldFound(vec![3, 4, 5]))
     );
 }
 
@@ -356,7 +356,7 @@ fn a_reload_is_on_its_way_until_its_wish_is_delivered() {
     assert!(node.is_reloading());
     node.apply(1, &wish).expect("it is taken");
     assert!(!node.is_reloading());
-    assert_eq!(node.waiting(), Some(Obstacle::NewNodesCouldWin(vec![2, 3])));
+    assert_eq!(node.waiting(), Some(Obstacle::AbsentCouldFound(vec![2, 3])));
 }
 
 #[test]
@@ -390,7 +390,7 @@ fn a_cluster_gives_way_to_new_nodes_that_could_found_another() {
     for (before, after) in [(1, 3), (2, 5), (1, 5)] {
         let mut cluster = Cluster::of(&options(before));
         let new: Vec<u32> = (before + 1..=after).collect();
-        let obstacle = Some(Obstacle::NewNodesCouldWin(new.clone()));
+        let obstacle = Some(Obstacle::AbsentCouldFound(new.clone()));
         assert_eq!(
             cluster.state().obstacle(&settings(&options(after))),
             obstacle
@@ -412,7 +412,7 @@ fn a_cluster_gives_way_to_new_nodes_that_could_found_another_with_a_reinstalled_
     assert!(cluster.ring(&[3, 4, 5]) && !cluster.ring(&[1, 2]));
     assert_eq!(
         cluster.waiting(),
-        Some(Obstacle::NewNodesCouldWin(vec![4, 5]))
+        Some(Obstacle::AbsentCouldFound(vec![3, 4, 5]))
     );
 }
 
@@ -422,7 +422,7 @@ fn expected_votes_overrule_no_file_that_is_read_later() {
     assert_eq!(cluster.send(&Change::Expected(2)), Ok(true));
     cluster.start(&[2], &options(5));
     assert!(!cluster.ring(&[1, 2]));
-    let obstacle = Obstacle::NewNodesCouldWin(vec![3, 4, 5]);
+    let obstacle = Obstacle::AbsentCouldFound(vec![3, 4, 5]);
     assert_eq!(cluster.nodes[&1].waiting(), Some(obstacle));
 }
 
@@ -516,7 +516,7 @@ fn a_refused_file_whose_new_nodes_could_found_a_cluster_counts_until_it_is_taken
     assert!(!cluster.refuse(&options(5)));
     assert_eq!(
         cluster.waiting(),
-        Some(Obstacle::NewNodesCouldWin(vec![3, 4, 5]))
+        Some(Obstacle::AbsentCouldFound(vec![3, 4, 5]))
     );
     assert!(!cluster.ring(&[1, 2]), "also in the next ring");
     assert!(
@@ -633,17 +633,31 @@ fn a_node_that_returns_counts_only_when_a_ring_can_give_its_vote_back() {
 }
 
 #[test]
-fn a_file_that_waits_warns_if_reinstalled_nodes_would_have_quorum_by_it() {
-    for (votes_of_absent, is_risk) in [(2, false), (3, true)] {
+fn a_superseded_or_stray_file_costs_no_quorum_whoever_has_the_majority_by_it() {
+    let mut cluster = Cluster::of(&heavy(3));
+    assert!(cluster.ring(&[1, 3]) && cluster.reload(&options(3)));
+    cluster.start(&[2], &heavy(3));
+    assert!(cluster.ring(&[1, 2, 3]) && cluster.ring(&[1, 2]));
+
+    let mut cluster = Cluster::of(&options(3));
+    assert!(cluster.ring(&[1, 2]) && cluster.refuse(&heavy(3)));
+    let read = cluster.nodes[&2].read(&file(&heavy(3), 2));
+    let verdict = cluster.deliver(2, &read.expect("it differs"));
+    assert!(!verdict.expect("it is taken").is_quorate(), "both have it");
+}
+
+#[test]
+fn a_cluster_gives_way_to_voters_that_could_found_another_if_they_are_reinstalled() {
+    for (votes_of_absent, keeps_quorum) in [(2, true), (3, false)] {
         let mut cluster = Cluster::of(&options(3));
         cluster.ring(&[1, 2]);
         let mut file = options(3);
         file.nodes[2].votes = votes_of_absent;
-        assert!(cluster.reload(&file));
-        let advice = advice::explain(cluster.state(), &cluster.waiting().expect("it waits"));
-        assert_eq!(advice.contains("split brain"), is_risk, "{advice}");
+        assert_eq!(cluster.reload(&file), keeps_quorum);
 
         cluster.reinstall(3, &file);
-        assert_eq!(cluster.ring(&[3]), is_risk);
+        assert_eq!(cluster.ring(&[3]), !keeps_quorum);
+        assert_eq!(cluster.ring(&[1, 2]), keeps_quorum);
+        assert!(cluster.ring(&[1, 2, 3]));
     }
 }

@@ -436,12 +436,12 @@ fn new_nodes_that_start_with_a_refused_file_are_the_only_ones_with_quorum() {
         assert_ne!(code, Some(0));
         assert!(errors.contains(reason), "{errors}");
         assert!(
-            errors.contains("Waiting: the file of a node adds nodes 3, 4, 5"),
+            errors.contains("Waiting: a changed file gives quorum to absent nodes 3, 4, 5"),
             "{errors}"
         );
         let ctl = sandbox::program("corosyncctl");
         let (_, _, errors) = run(cluster, 1, ctl.to_str().expect("UTF-8"), &["reload"]);
-        assert!(errors.contains("waiting: the file of a node"), "{errors}");
+        assert!(errors.contains("waiting: a changed file"), "{errors}");
     };
 
     let renamed = first.replace("cluster_name = \"", "cluster_name = \"other-");

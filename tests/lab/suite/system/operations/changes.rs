@@ -1,6 +1,7 @@
 //! An administrator changes nodes, votes and the quorum device, at good and at bad moments.
 //!
-//! In no story do two rings have quorum, and no change takes quorum from the ring that makes it.
+//! In no story do two rings have quorum, and no change takes quorum from the ring that makes it,
+//! unless it gives the majority to absent nodes.
 //! Where only the administrator can know that the absent nodes are off, the answer names the
 //! command, and that restores quorum. In the end, all nodes are one ring and have their votes.
 
@@ -39,6 +40,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [] a_forced_removal_gives_the_last_of_two_nodes_quorum,
         [] a_reload_that_lists_only_the_survivor_names_the_command_that_gives_quorum,
         [] a_reload_that_waits_says_for_what_and_can_be_taken_back,
+        [] a_reinstalled_node_that_a_reload_gives_the_majority_is_the_only_one_with_quorum,
         [] expected_votes_that_cannot_be_reached_are_refused,
         [] a_removal_of_running_nodes_holds_across_restarts,
         [] a_removal_that_full_disks_have_not_stored_makes_no_second_quorum,
@@ -163,8 +165,8 @@ fn a_reload_that_waits_says_for_what_and_can_be_taken_back() {
     let mut story = Story::begin(3, &listing(THREE));
     story.stop(&[3]);
     story.expect([Ring::quorate(&[1, 2])]);
-    // Nodes 1 and 2 would have two of five votes.
-    let heavy = listing(THREE).votes(3, 3);
+    // Nodes 1 and 2 would have two of four votes.
+    let heavy = listing(THREE).votes(3, 2);
     let answer = story.reload(&[1, 2], &heavy);
     let waiting = story
         .expect([Ring::quorate(&[1, 2]).votes(2, 3).waits(true)])
@@ -188,6 +190,21 @@ fn a_reload_that_waits_says_for_what_and_can_be_taken_back() {
     // If it is not taken back, it takes effect when it can.
     let _ = story.reload(THREE, &heavy);
     story.start(&[3]);
+    story.expect([Ring::quorate(THREE).votes(4, 4).waits(false)]);
+}
+
+fn a_reinstalled_node_that_a_reload_gives_the_majority_is_the_only_one_with_quorum() {
+    let mut story = Story::begin(3, &listing(THREE));
+    story.kill(&[3]);
+    story.wipe(&[3]);
+    story.expect([Ring::quorate(&[1, 2])]);
+    let answer = story.reload(THREE, &listing(THREE).votes(3, 3));
+
+    story.cut(&[1, 2], &[3]);
+    story.start(&[3]);
+    story.expect([Ring::inquorate(&[1, 2]), Ring::quorate(&[3])]);
+    answer.names("gives quorum to absent node 3");
+    story.heal();
     story.expect([Ring::quorate(THREE).votes(5, 5).waits(false)]);
 }
 
