@@ -4,6 +4,8 @@ use std::{collections::BTreeSet, fmt::Write as _};
 
 use crate::{Obstacle, Reason, VoteReport, VoteState, obstacle::list};
 
+const RESTORE: &str = "; or restore the file and reload";
+
 /// The obstacle and the way out, in one line.
 pub fn explain(state: &VoteState, obstacle: &Obstacle) -> String {
     let mut text = obstacle.to_string();
@@ -36,18 +38,20 @@ pub fn explain(state: &VoteState, obstacle: &Obstacle) -> String {
         let names: Vec<String> = absent.into_iter().map(name).collect();
         let _ = write!(text, "; bring back {}", names.join(", "));
     }
-    if matches!(
-        obstacle,
-        Obstacle::LosesQuorum { .. }
-            | Obstacle::LosesDevice
-            | Obstacle::TooFewStay
-            | Obstacle::TwoNodeEnds
-    ) {
-        text += "; or restore the file and reload";
-    }
-    if let Obstacle::AbsentCouldFound(_) = obstacle {
-        text += "; or stop those nodes, restore the file and reload";
-    }
+    // A command that is refused has changed no file.
+    let is_changed = tally.has_changed_file();
+    text += match obstacle {
+        Obstacle::AbsentCouldFound(_) if is_changed => {
+            "; or stop those nodes, restore the file and reload"
+        }
+        Obstacle::LosesQuorum { .. } | Obstacle::TooFewStay | Obstacle::TwoNodeEnds
+            if is_changed =>
+        {
+            RESTORE
+        }
+        Obstacle::LosesDevice => RESTORE,
+        _ => "",
+    };
     let _ = write!(text, "; {}", how_to_force(state));
     if *obstacle == Obstacle::LosesDevice {
         text += "; a reload ends that force, unless it is `corosyncctl quorum force --permanent`";

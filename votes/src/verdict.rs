@@ -461,6 +461,13 @@ impl<'a> Tally<'a> {
         })
     }
 
+    /// Whether some member has read a file with other votes than those in force.
+    pub(crate) fn has_changed_file(&self) -> bool {
+        self.members
+            .iter()
+            .any(|member| member.unapplied.is_some() || !self.is_in_force(&member.wish.file))
+    }
+
     fn is_in_force(&self, file: &VoterSet) -> bool {
         self.sets.iter().any(|set| set.has_votes_of(file))
     }

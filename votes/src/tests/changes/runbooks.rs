@@ -647,6 +647,17 @@ fn a_superseded_or_stray_file_costs_no_quorum_whoever_has_the_majority_by_it() {
 }
 
 #[test]
+fn only_a_file_that_was_read_has_to_be_restored() {
+    let mut cluster = Cluster::of(&options(3));
+    cluster.ring(&[1, 2]);
+    let obstacle = cluster.state().obstacle(&settings(&heavy(3)));
+    let obstacle = obstacle.expect("it would cost quorum");
+    assert!(!advice::explain(cluster.state(), &obstacle).contains("restore"));
+    cluster.reload(&heavy(3));
+    assert!(advice::explain(cluster.state(), &obstacle).contains("restore"));
+}
+
+#[test]
 fn a_cluster_gives_way_to_voters_that_could_found_another_if_they_are_reinstalled() {
     for (votes_of_absent, keeps_quorum) in [(2, true), (3, false)] {
         let mut cluster = Cluster::of(&options(3));
