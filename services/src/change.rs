@@ -433,6 +433,8 @@ impl Changes {
         }
         if outcome.is_accepted() {
             self.await_reports(now, round);
+        } else if round.has_read_valid_file() && self.requests.has_clients() {
+            out.push(Action::Reloaded { is_accepted: false });
         }
         self.end_request(now, round.id().by, outcome, map, out);
     }
@@ -471,7 +473,7 @@ impl Changes {
         let is_reload = outcome.is_accepted() && !clients.is_empty();
         self.carry_out(by, outcome, map, out);
         if is_reload {
-            out.push(Action::Reloaded);
+            out.push(Action::Reloaded { is_accepted: true });
         }
         for client in clients {
             out.conclude(client, result.clone());

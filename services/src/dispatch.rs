@@ -532,11 +532,12 @@ impl Services {
         }
     }
 
-    /// A reload that an administrator has asked this node for is applied.
-    pub(crate) fn handle_reloaded(&self, out: &mut Outbox) {
-        if let Some(votequorum) = &self.votequorum {
-            votequorum.propose(Change::Reloaded, out);
+    /// A reload that an administrator has asked this node for has ended.
+    pub(crate) fn handle_reloaded(&mut self, is_accepted: bool, out: &mut Outbox) {
+        if let Some(votequorum) = &mut self.votequorum {
+            votequorum.handle_reloaded(is_accepted, out);
         }
+        self.publish_quorum(None, out);
     }
 
     /// Notifies clients of changes in cmap, and carries out what a key requests.

@@ -188,6 +188,12 @@ impl Votequorum {
         self.votes.wish(now, quorum, self.gate.route(), out);
     }
 
+    /// A reload that an administrator has asked this node for has ended.
+    pub(crate) fn handle_reloaded(&mut self, is_accepted: bool, out: &mut Outbox) {
+        self.votes
+            .announce_reload(is_accepted, self.gate.route(), out);
+    }
+
     /// A reload is applied.
     pub(crate) fn reconfigure(
         &mut self,

@@ -251,6 +251,7 @@ impl NodeVotes {
     pub fn stored_votes(&self, cluster: ClusterId, lease: Duration) -> StoredVotes {
         let mut known = self.durable.clone();
         known.is_remembered = false;
+        known.is_reloaded = false;
         let is_permanent = self.own.known.force() == Some(Force::Permanent);
         StoredVotes {
             cluster,

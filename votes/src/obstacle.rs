@@ -30,8 +30,8 @@ pub enum Obstacle {
     /// These absent nodes could found a second cluster with the file, if they have no stored votes.
     /// There is no quorum while it is in use.
     #[error(
-        "a changed file gives quorum to absent {} instead of the present nodes; if new or \
-         reinstalled, they could form a cluster of their own, so start them first",
+        "a changed or reloaded file gives quorum to absent {} instead of the present nodes; if new \
+         or reinstalled, they could form a cluster of their own, so start them first",
         list(.0)
     )]
     AbsentCouldFound(Vec<u32>),

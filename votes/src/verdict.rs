@@ -175,6 +175,8 @@ pub struct Tally<'a> {
     sets: Vec<Arc<VoterSet>>,
     /// See [`KnownSets::is_remembered`].
     is_remembered: bool,
+    /// A reload has found the files that are in use since the votes were adjusted.
+    is_reloaded: bool,
 }
 
 /// A file that the members have to win, although its votes are not in force, because the voter set
@@ -218,12 +220,16 @@ impl<'a> Tally<'a> {
         sets.dedup();
         sets.sort_unstable();
         sets.dedup();
+        let is_reloaded = known.is_remembered
+            && known.is_reloaded
+            && members.iter().all(|member| member.unapplied.is_none());
         let mut members: Vec<_> = members.iter().collect();
         members.sort_by_key(|member| member.node);
         Self {
             members,
             sets,
             is_remembered: known.is_remembered,
+            is_reloaded,
         }
     }
 
@@ -239,6 +245,7 @@ impl<'a> Tally<'a> {
                 .collect(),
             sets: self.sets.clone(),
             is_remembered: self.is_remembered,
+            is_reloaded: self.is_reloaded,
         }
     }
 
@@ -435,17 +442,18 @@ impl<'a> Tally<'a> {
     /// - It has `two_node`, and the file has not. The other node may be running alone.
     /// - The absent nodes have quorum by the file. If they are new or reinstalled, and reach only
     ///   each other, they cannot tell that from a new cluster. So the members have to give way.
+    ///
+    /// Votes that are set at run time overrule the files until the next reload.
     fn binding_files(&self) -> impl Iterator<Item = BindingFile<'a>> {
         let force = if self.is_remembered {
             self.sets.iter().filter_map(|set| set.force()).max()
         } else {
             None
         };
-        let mut wishes: Vec<&Wish> = Vec::new();
-        if force.is_none() {
-            let in_use = self.members.iter().filter(|member| !member.is_overridden);
-            wishes.extend(in_use.map(|member| &member.wish));
-        }
+        let is_overruled = |member: &VoteReport| force.is_some() || member.is_overridden;
+        let members = self.members.iter();
+        let in_use = members.filter(|member| self.is_reloaded || !is_overruled(member));
+        let mut wishes: Vec<&Wish> = in_use.map(|member| &member.wish).collect();
         // These were read after any force, and would have ended a temporary one.
         if force != Some(Force::Permanent) {
             let unapplied = self.members.iter().flat_map(|member| &member.unapplied);
@@ -499,7 +507,9 @@ impl<'a> Tally<'a> {
 
     fn why_binding(&self, wish: &Wish) -> Option<Obstacle> {
         let file = &wish.file;
-        if self.is_in_force(file) {
+        // Downscaling is meant to outlast reloads.
+        let outranks_adjustment = self.is_reloaded && wish.downscale_floor.is_none();
+        if self.is_in_force(file) && !outranks_adjustment {
             return None;
         }
         let founders = self.founders(wish);

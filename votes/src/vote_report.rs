@@ -111,6 +111,8 @@ pub struct KnownSets {
     /// Whether their [adjustments](crate::Adjustment) give quorum. A restart forgets this, unless
     /// force is permanent. The node learns it again from a member that has kept running.
     pub is_remembered: bool,
+    /// An operator has reloaded the files since those adjustments were made.
+    pub is_reloaded: bool,
 }
 
 impl KnownSets {
@@ -180,9 +182,13 @@ impl KnownSets {
             .for_each(|proposal| union.add(proposal));
         // The memory of an earlier adjustment must not revive a later one.
         union.is_remembered = parts
+            .clone()
             .filter(|part| part.is_remembered)
             .flat_map(Self::sets)
             .any(|set| set.adjustment().is_some() && union.sets().any(|it| it == set));
+        union.is_reloaded = parts
+            .filter(|part| part.is_reloaded)
+            .any(|part| part.latest() == union.latest());
         union
     }
 

@@ -35,7 +35,8 @@ pub enum Change {
     },
     /// An operator expects only the votes of the members.
     Force(Force),
-    /// An operator has reloaded the files. That ends a temporary force.
+    /// An operator has reloaded the files. That ends a temporary force. Other votes that were set at
+    /// run time stay, but no longer overrule the files.
     Reloaded,
     /// An operator ends force of either kind.
     UndoForce,
@@ -45,6 +46,9 @@ pub enum Change {
     Leaving,
     /// A reload has read the sender's file. It may yet be refused.
     Read(Wish),
+    /// An operator's reload was refused, although some member has a valid file. Only a permanent
+    /// force still overrules the files.
+    ReloadRefused,
 }
 
 /// The votes of one configuration. All its members have the same value.
@@ -262,7 +266,13 @@ impl VoteState {
             Change::Force(force) => self.impose(self.without_absent(*force, 1)?)?,
             Change::Expected(expected) => self.set_expected(*expected)?,
             Change::Votes { node, votes } => self.set_votes(*node, *votes)?,
-            Change::Reloaded => self.is_force_ending = self.known.force() == Some(Force::Temporary),
+            Change::Reloaded if self.known.force() == Some(Force::Temporary) => {
+                self.is_force_ending = true;
+            }
+            Change::Reloaded | Change::ReloadRefused => {
+                self.known.is_reloaded =
+                    self.known.is_remembered && self.known.force() != Some(Force::Permanent);
+            }
             Change::UndoForce => self.end_force(),
         }
         self.recount();
@@ -368,6 +378,7 @@ impl VoteState {
     fn decide(&mut self, next: Arc<VoterSet>) {
         self.known = KnownSets {
             is_remembered: self.known.is_remembered && next.adjustment().is_some(),
+            is_reloaded: self.known.is_reloaded && next.adjustment().is_some(),
             decided: Some(next),
             pending: Vec::new(),
         };
@@ -457,7 +468,9 @@ impl VoteState {
             expected: 0,
             votes: wish::no_votes_for_absent(&tally, &listed),
         };
-        self.propose(wish::adjusted(&tally, listed, adjustment)?)
+        self.propose(wish::adjusted(&tally, listed, adjustment)?)?;
+        self.known.is_reloaded = false;
+        Ok(())
     }
 
     fn set_expected(&mut self, expected: u32) -> Result<(), Refusal> {
@@ -569,6 +582,7 @@ impl VoteState {
             }
         }
         self.is_force_ending = false;
+        self.known.is_reloaded = false;
         self.members.iter_mut().for_each(VoteReport::overrule_files);
         Ok(())
     }

@@ -110,6 +110,7 @@ fn parse(text: &str) -> Option<StoredVotes> {
         decided: Some(Arc::clone(decided)),
         pending: pending.to_vec(),
         is_remembered: true,
+        is_reloaded: false,
     });
     let lease_holders = match text.lines().find_map(|line| line.strip_prefix("stopped")) {
         Some(nodes) => Some(
@@ -141,6 +142,7 @@ fn parse(text: &str) -> Option<StoredVotes> {
             decided: sets("decided ")?.pop(),
             pending,
             is_remembered: false,
+            is_reloaded: false,
         },
         forced,
         expected_max: field("highest")?.parse().ok()?,
@@ -174,6 +176,7 @@ pub(super) mod tests {
                 decided: Some(set(expected)),
                 pending: vec![set(expected + 1)],
                 is_remembered: false,
+                is_reloaded: false,
             },
             expected_max: expected,
             lease: Duration::from_secs(2),
@@ -283,6 +286,7 @@ pub(super) mod tests {
             pending: vec![Arc::clone(&large); KnownSets::PENDING_MAX],
             decided: Some(large),
             is_remembered: false,
+            is_reloaded: false,
         };
         let votes = StoredVotes {
             known,
@@ -318,6 +322,7 @@ pub(super) mod tests {
         record.addresses = [((1, 0), "192.0.2.1:5405".parse().expect("an address"))].into();
         record.forced = Some(KnownSets {
             is_remembered: true,
+            is_reloaded: false,
             ..example(7).known
         });
         record.lease_holders = Some([1, 4].into());

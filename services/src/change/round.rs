@@ -301,6 +301,12 @@ impl Round {
         }
     }
 
+    /// Whether this is a plain reload, and some member has found its own file valid.
+    pub(super) fn has_read_valid_file(&self) -> bool {
+        let is_good = |result: &CheckResult| matches!(result, CheckResult::Good(_));
+        self.proposal.is_none() && self.results.values().any(is_good)
+    }
+
     /// The members that an accepted node list lacks. `None`: it lacks none, or is not accepted.
     fn leaving(&self) -> Option<BTreeSet<NodeId>> {
         let leaving = self.results.values().find_map(|it| self.removed_by(it))?;

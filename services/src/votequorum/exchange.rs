@@ -38,6 +38,8 @@ pub(crate) struct VoteExchange {
     /// When `last_man_standing` lowers the expected votes, unless the configuration changes before.
     shrink_at: Option<Instant>,
     wait: WaitReport,
+    /// This node has announced a reload, and that message is not delivered yet.
+    awaits_reload: bool,
 }
 
 /// What the votes alone say, without regard to leases.
@@ -81,6 +83,7 @@ impl VoteExchange {
             incumbents: BTreeSet::new(),
             shrink_at: None,
             wait: WaitReport::default(),
+            awaits_reload: false,
         }
     }
 
@@ -102,6 +105,17 @@ impl VoteExchange {
     pub(super) fn wish(&mut self, now: Instant, quorum: &Settings, route: Route, out: &mut Outbox) {
         route.change(self.node.wish(quorum), out);
         out.events(self.wait.update(now, &self.node));
+    }
+
+    /// Tells the members that an administrator's reload has ended.
+    pub(super) fn announce_reload(&mut self, is_accepted: bool, route: Route, out: &mut Outbox) {
+        let change = if is_accepted {
+            Change::Reloaded
+        } else {
+            Change::ReloadRefused
+        };
+        route.change(change, out);
+        self.awaits_reload = true;
     }
 
     /// The other settings of that file apply.
@@ -136,6 +150,7 @@ impl VoteExchange {
         self.node.assemble(reports);
         self.log_decision(before);
         self.store.begin(lease);
+        self.awaits_reload = false;
     }
 
     /// Whether a member of the last configuration has had quorum in another one since, which the
@@ -166,6 +181,9 @@ impl VoteExchange {
         out: &mut Outbox,
     ) -> Result<AbsentNodes, Refusal> {
         let before = self.node.own().clone();
+        if matches!(change, Change::Reloaded | Change::ReloadRefused) {
+            self.awaits_reload &= sender.get() != before.node;
+        }
         let voters = before.known.decided.as_ref().unwrap_or(&before.wish.file);
         let verdict = self.node.apply(sender.get(), change)?;
         self.log_decision(voters.version);
@@ -300,6 +318,11 @@ impl VoteExchange {
     /// Why the votes of this node's file are not in force.
     pub(super) fn wait(&self) -> &WaitReport {
         &self.wait
+    }
+
+    /// Whether a change is on its way, so that tools wait before they report [`Self::wait`].
+    pub(super) fn is_changing(&self) -> bool {
+        self.awaits_reload || self.wait.is_changing()
     }
 
     /// The length of lease that a new incarnation of this node would wait for.

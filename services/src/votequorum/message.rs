@@ -161,6 +161,7 @@ mod tests {
                     has_had_quorum: false,
                     known: KnownSets {
                         is_remembered: true,
+                        is_reloaded: false,
                         decided: Some(voter_set(5)),
                         pending: vec![voter_set(6)],
                     },
@@ -219,6 +220,7 @@ mod tests {
             Change::Leaving,
             Change::Stored(voter_set(8)),
             Change::Read(wish()),
+            Change::ReloadRefused,
         ];
         let name = DeviceName::new(b"Qdevice").expect("a name");
         let addresses = [((4, 0), "192.0.2.4:5405"), ((4, 7), "[2001:db8::4]:5406")];

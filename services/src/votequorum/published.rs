@@ -126,7 +126,7 @@ impl Published<'_> {
             force: node.own().known.force().map(Into::into),
             is_adjusted: node.own().known.is_remembered,
             without_vote: tally.iter().flat_map(votes::Tally::without_vote).collect(),
-            is_changing: self.votes.wait().is_changing(),
+            is_changing: self.votes.is_changing(),
             obstacle: self.votes.wait().reported().map(ToString::to_string),
             options: options
                 .into_iter()
@@ -241,7 +241,7 @@ impl Published<'_> {
                 .map(ToString::to_string)
                 .unwrap_or_default(),
         );
-        map.set(CHANGING, u8::from(self.votes.wait().is_changing()));
+        map.set(CHANGING, u8::from(self.votes.is_changing()));
         // Before the first ring, this key says what the start waits for.
         if let Some(state) = node.vote_state() {
             let pending = self.pending(Instant::ZERO).map(|wait| match wait {

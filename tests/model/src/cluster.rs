@@ -774,6 +774,7 @@ impl Cluster {
                         decided: Some(Arc::clone(set)),
                         pending: Vec::new(),
                         is_remembered: true,
+                        is_reloaded: false,
                     };
                 }
                 evaluate(&ring).is_quorate()

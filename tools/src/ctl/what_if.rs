@@ -324,6 +324,7 @@ impl<'a> Polling<'a> {
                 decided,
                 pending,
                 is_remembered: votes.is_adjusted,
+                is_reloaded: false,
             },
             file,
         })

@@ -900,6 +900,7 @@ fn a_decision_ends_the_proposals_of_its_version() {
         decided: Some(set("version=0.1 1:1 2:1")),
         pending: vec![set("version=0.2 2:1")],
         is_remembered: false,
+        is_reloaded: false,
     };
     assert_eq!(KnownSets::union([&decided, &behind].into_iter()), decided);
     assert_eq!(

@@ -139,6 +139,113 @@ fn the_last_men_start_with_a_file_in_which_they_are_a_majority() {
     assert!(cluster.ring(&[1, 2]));
 }
 
+impl Cluster {
+    /// These members are left, and the window of last man standing ends.
+    fn shrink_to(&mut self, members: &[u32]) {
+        assert!(self.ring(members));
+        assert_eq!(self.send(&Change::Shrink), Ok(true));
+    }
+}
+
+/// Nodes 1 and 2 of five, after last man standing.
+fn last_men(file: &Options) -> Cluster {
+    let mut cluster = Cluster::of(file);
+    cluster.shrink_to(&[1, 2, 3]);
+    cluster.shrink_to(&[1, 2]);
+    cluster
+}
+
+#[test]
+fn after_a_reload_run_time_votes_give_way_to_nodes_that_could_found_a_cluster() {
+    for end in [Change::Reloaded, Change::ReloadRefused] {
+        let mut heavy_node = Cluster::of(&options(5));
+        let votes = Change::Votes { node: 1, votes: 4 };
+        assert_eq!(heavy_node.send(&votes), Ok(true));
+        assert!(heavy_node.ring(&[1, 2]));
+
+        for mut cluster in [last_men(&options(5)), heavy_node] {
+            assert_eq!(cluster.send(&end), Ok(false));
+            let obstacle = Obstacle::AbsentCouldFound(vec![3, 4, 5]);
+            assert_eq!(cluster.waiting(), Some(obstacle));
+            assert!(cluster.ring(&[1, 2, 3]) && !cluster.ring(&[1, 2]));
+            let advised = cluster.state().expected_min().expect("it can be forced");
+            assert_eq!(cluster.send(&Change::Expected(advised)), Ok(true));
+        }
+    }
+    assert!(last_men(&options(5)).reload(&options(5)), "not a command's");
+}
+
+#[test]
+fn a_reload_counts_through_restarts_of_the_members_until_the_next_shrink() {
+    let mut cluster = Cluster::of(&options(7));
+    cluster.shrink_to(&[1, 2, 3, 4, 5]);
+    assert!(cluster.reload_by_hand(&options(7)));
+    for node in 1..=5 {
+        cluster.start(&[node], &options(7));
+        assert!(cluster.ring(&[1, 2, 3, 4, 5]));
+    }
+    assert!(!cluster.ring(&[1, 2, 3]));
+
+    cluster.shrink_to(&[1, 2, 3, 4]);
+    cluster.shrink_to(&[1, 2, 3]);
+    cluster.shrink_to(&[1, 2]);
+    assert!(cluster.ring(&[1, 2, 5]), "node 5 remembers an old reload");
+}
+
+#[test]
+fn a_reload_keeps_the_last_men_if_no_other_nodes_can_found_a_cluster() {
+    let waiting = Options {
+        wait_for_all: Some(true),
+        ..options(5)
+    };
+    let invited = Options {
+        invited: [2, 3, 4, 5].into(),
+        ..options(5)
+    };
+    for file in [waiting, invited, options(4)] {
+        assert!(last_men(&file).reload_by_hand(&file), "{file:?}");
+    }
+}
+
+#[test]
+fn the_last_men_remove_the_other_nodes_by_a_reload() {
+    for was_reloaded in [false, true] {
+        let mut cluster = last_men(&options(5));
+        assert!(!was_reloaded || !cluster.reload_by_hand(&options(5)));
+        assert!(cluster.reload_by_hand(&options(2)));
+        assert_eq!((cluster.expected(), cluster.waiting()), (2, None));
+    }
+}
+
+#[test]
+fn a_refused_reload_of_the_same_votes_overrules_only_a_temporary_force() {
+    let mut cluster = forced_alone(&options(3));
+    assert_eq!(cluster.send(&Change::ReloadRefused), Ok(false));
+    assert!(cluster.reload_by_hand(&options(1)));
+
+    let mut cluster = forced_alone(&options(3));
+    assert_eq!(cluster.send(&FORCE), Ok(true));
+    assert_eq!(cluster.send(&Change::ReloadRefused), Ok(true));
+}
+
+#[test]
+fn downscaling_outlasts_a_reload() {
+    let file = Options {
+        allow_downscale: true,
+        expected_votes: Some(3),
+        ..options(5)
+    };
+    let mut cluster = Cluster::of(&file);
+    for node in [5, 4] {
+        cluster
+            .deliver(node, &Change::Leaving)
+            .expect("it is taken");
+        cluster.store();
+    }
+    assert!(cluster.ring(&[1, 2, 3]) && cluster.reload_by_hand(&file));
+    assert!(cluster.ring(&[1, 2]));
+}
+
 #[test]
 fn failures_within_the_window_of_last_man_standing_leave_a_way_out() {
     let mut cluster = Cluster::of(&Options {

@@ -436,7 +436,9 @@ fn new_nodes_that_start_with_a_refused_file_are_the_only_ones_with_quorum() {
         assert_ne!(code, Some(0));
         assert!(errors.contains(reason), "{errors}");
         assert!(
-            errors.contains("Waiting: a changed file gives quorum to absent nodes 3, 4, 5"),
+            errors.contains(
+                "Waiting: a changed or reloaded file gives quorum to absent nodes 3, 4, 5"
+            ),
             "{errors}"
         );
         let ctl = sandbox::program("corosyncctl");
