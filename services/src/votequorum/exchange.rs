@@ -35,6 +35,8 @@ pub(crate) struct VoteExchange {
     /// The members that had quorum when this node joined them without, and have stayed with it
     /// since.
     incumbents: BTreeSet<u32>,
+    /// A member has left, and `last_man_standing` has yet to lower the expected votes.
+    has_lost_member: bool,
     /// When `last_man_standing` lowers the expected votes, unless the configuration changes before.
     shrink_at: Option<Instant>,
     wait: WaitReport,
@@ -81,6 +83,7 @@ impl VoteExchange {
             node: NodeVotes::new(quorum.clone(), VoteHistory::FirstStart, machine),
             store: VoteStore::new(settings, lease),
             incumbents: BTreeSet::new(),
+            has_lost_member: false,
             shrink_at: None,
             wait: WaitReport::default(),
             awaits_reload: false,
@@ -146,6 +149,8 @@ impl VoteExchange {
                 }
             }
         }
+        let has_left = |member: &VoteReport| !completion.has_stayed(member.node);
+        self.has_lost_member |= self.node.members().iter().any(has_left);
         let before = self.node.voter_set().version;
         self.node.assemble(reports);
         self.log_decision(before);
@@ -224,12 +229,18 @@ impl VoteExchange {
         if self.outcome() != VoteOutcome::Undecided {
             out.events(self.wait.update(now, &self.node));
         }
-        match self.node.settings().last_man_standing {
-            Some(window) if self.node.vote_state().is_some_and(VoteState::can_shrink) => {
-                self.shrink_at.get_or_insert(now + window);
-            }
-            _ => self.shrink_at = None,
-        }
+        let Some(window) = self.node.settings().last_man_standing else {
+            self.shrink_at = None;
+            return;
+        };
+        // Quorum may come back within the window, as when a node restarts.
+        self.has_lost_member &= self.can_shrink() || self.outcome() != VoteOutcome::Enough;
+        let end = self.shrink_at.unwrap_or(now + window);
+        self.shrink_at = self.has_lost_member.then_some(end);
+    }
+
+    fn can_shrink(&self) -> bool {
+        self.node.vote_state().is_some_and(VoteState::can_shrink)
     }
 
     /// Tells the members the addresses of the voters that their files lack.
@@ -281,11 +292,12 @@ impl VoteExchange {
     }
 
     pub(super) fn handle_timeout(&mut self, now: Instant, route: Route, out: &mut Outbox) {
-        // Each member has this timer, but one message is enough.
-        let first = self.node.members().first().map(|member| member.node);
-        if self.shrink_at.take_if(|at| *at <= now).is_some() && first == Some(self.node.own().node)
-        {
-            route.change(Change::Shrink, out);
+        if self.shrink_at.take_if(|at| *at <= now).is_some() {
+            if self.can_shrink() {
+                route.change(Change::Shrink, out);
+            } else {
+                self.has_lost_member = false;
+            }
         }
         out.events(self.wait.handle_timeout(now));
     }

@@ -187,6 +187,28 @@ fn the_window_of_last_man_standing_begins_with_a_loss() {
 }
 
 #[test]
+fn last_man_standing_expects_nodes_until_some_member_leaves() {
+    let mut cluster = Cluster::apart(Options {
+        last_man_standing: true,
+        ..options(5)
+    });
+    let reader = cluster.connect(2, Service::Votequorum);
+    let expected_later = |cluster: &mut Cluster, members: &[u32]| {
+        cluster.form(members);
+        cluster.settle();
+        cluster.pass(milliseconds(20_000));
+        cluster.info(reader, 0).map(|info| info.highest_expected)
+    };
+    assert_eq!(expected_later(&mut cluster, &[2, 3, 4, 5]), Ok(5));
+    // The first member is new, and has seen no loss.
+    assert_eq!(expected_later(&mut cluster, &[1, 2, 3, 4]), Ok(4));
+    // The window of this loss ends without quorum.
+    assert_eq!(expected_later(&mut cluster, &[1, 2]), Ok(4));
+    cluster.restart(3);
+    assert_eq!(expected_later(&mut cluster, &[1, 2, 3]), Ok(4));
+}
+
+#[test]
 fn an_operator_ends_the_waiting_for_all() {
     let mut cluster = Cluster::apart(Options {
         wait_for_all: Some(true),
