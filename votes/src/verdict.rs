@@ -494,15 +494,19 @@ impl<'a> Tally<'a> {
         Some(founders.map(|seat| seat.node).collect())
     }
 
-    /// Whether these absent nodes may have got `file`: one of them is new in it, or all members that
-    /// it lists have read it. A file that only some have is stray, or has been superseded.
+    /// Whether these absent nodes may have got `file`: one of them is new in it, a reload has found
+    /// it, or all members that it lists use it. If only some have started with it, it is probably
+    /// superseded.
     fn is_meant_for(&self, absent: &[u32], file: &VoterSet) -> bool {
         let has_never_joined = |node: &u32| {
             let mut holders = self.sets.iter().map(|set| set.seat(*node)?.holder);
             holders.all(|holder| holder.is_none())
         };
+        let mut unapplied = self.members.iter().flat_map(|member| &member.unapplied);
         let mut listed = file.seats().iter().filter_map(|it| self.member(it.node));
-        absent.iter().any(has_never_joined) || listed.all(|member| member.has_read(file))
+        absent.iter().any(has_never_joined)
+            || unapplied.any(|it| *it.wish.file == *file)
+            || listed.all(|member| *member.wish.file == *file)
     }
 
     fn why_binding(&self, wish: &Wish) -> Option<Obstacle> {

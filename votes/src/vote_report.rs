@@ -73,12 +73,6 @@ impl VoteReport {
         });
     }
 
-    /// Whether the node uses a file with these votes, or has read one in a reload that was refused.
-    pub(crate) fn has_read(&self, file: &VoterSet) -> bool {
-        let is_own = |it: &UnappliedFile| it.node == self.node && *it.wish.file == *file;
-        *self.wish.file == *file || self.unapplied.as_ref().is_some_and(is_own)
-    }
-
     /// An operator has set votes. That overrules the files that were read before.
     pub(crate) fn overrule_files(&mut self) {
         self.is_overridden = true;

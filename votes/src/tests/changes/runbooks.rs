@@ -740,17 +740,20 @@ fn a_node_that_returns_counts_only_when_a_ring_can_give_its_vote_back() {
 }
 
 #[test]
-fn a_superseded_or_stray_file_costs_no_quorum_whoever_has_the_majority_by_it() {
+fn a_superseded_file_costs_no_quorum_whoever_has_the_majority_by_it() {
     let mut cluster = Cluster::of(&heavy(3));
     assert!(cluster.ring(&[1, 3]) && cluster.reload(&options(3)));
     cluster.start(&[2], &heavy(3));
     assert!(cluster.ring(&[1, 2, 3]) && cluster.ring(&[1, 2]));
+}
 
+#[test]
+fn a_file_that_favours_an_absent_voter_counts_even_if_the_reload_finds_it_on_one_node() {
     let mut cluster = Cluster::of(&options(3));
-    assert!(cluster.ring(&[1, 2]) && cluster.refuse(&heavy(3)));
-    let read = cluster.nodes[&2].read(&file(&heavy(3), 2));
-    let verdict = cluster.deliver(2, &read.expect("it differs"));
-    assert!(!verdict.expect("it is taken").is_quorate(), "both have it");
+    assert!(cluster.ring(&[1, 2]) && !cluster.refuse(&heavy(3)));
+    cluster.reinstall(3, &heavy(3));
+    assert!(cluster.ring(&[3]) && !cluster.ring(&[1, 2]));
+    assert!(cluster.reload(&options(3)), "the file is restored");
 }
 
 #[test]
