@@ -22,7 +22,8 @@ pub(super) fn of(node: &NodeVotes) -> Stake {
     let scale = (2 * expected).div_ceil(u16::MAX.into()).max(1);
     let fit = |halves: u64| u16::try_from(halves).unwrap_or(u16::MAX);
     let halves = |votes: u32| fit(2 * u64::from(votes) / scale);
-    let decides = voter_set.tie_breaker_node() == Some(own.node);
+    // Nodes that have just started win no tie.
+    let decides = own.has_had_quorum && voter_set.tie_breaker_node() == Some(own.node);
     let device = if own.device.registered && own.device.alive {
         voter_set.rules().device_votes
     } else {
