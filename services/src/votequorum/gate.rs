@@ -184,10 +184,10 @@ impl ViewGate {
         &mut self.holders
     }
 
-    /// Whether this node is in the announced view, or may hold a lease for an earlier one.
+    /// Whether this node is in the announced view or the next one, or may hold a lease for an earlier
+    /// one.
     pub(super) fn may_hold_lease(&self, node: u32) -> bool {
-        self.announced.members.contains(&node)
-            || self.holders.nodes().any(|holder| holder.get() == node)
+        self.announced.members.contains(&node) || self.holders.includes(node)
     }
 
     /// A reload is applied.

@@ -279,6 +279,12 @@ impl LeaseHolders {
             .collect()
     }
 
+    /// Whether a node is a member, or is outside the configuration and its lease may be valid.
+    pub fn includes(&self, node: u32) -> bool {
+        let mut holders = self.members.keys().chain(self.former.keys());
+        holders.any(|member| member.node.get() == node)
+    }
+
     /// The nodes outside the configuration whose leases may be valid.
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
         self.former

@@ -228,8 +228,7 @@ impl VoteStore {
                     .as_ref()
                     .is_some_and(|latest| latest.addresses.contains_key(&(other, link)))
             };
-            let is_kept =
-                is_voter || was_recorded() && (node.vote_state().is_none() || holds(other));
+            let is_kept = is_voter || holds(other) || node.vote_state().is_none() && was_recorded();
             if is_kept {
                 votes.addresses.insert((other, link), address);
             }
