@@ -252,13 +252,18 @@ impl NodeVotes {
         let mut known = self.durable.clone();
         known.is_remembered = false;
         known.is_reloaded = false;
-        let is_permanent = self.own.known.force() == Some(Force::Permanent);
+        // A proposal that ends the force still needs it until it is decided.
+        let is_forced = |set: &Arc<VoterSet>| set.force() == Some(Force::Permanent);
+        let is_permanent = self.own.known.is_remembered && self.own.known.sets().any(is_forced);
         StoredVotes {
             cluster,
             disk: self.own.machine.disk,
             may_found: self.own.may_found,
             known,
-            forced: is_permanent.then(|| self.own.known.clone()),
+            forced: is_permanent.then(|| KnownSets {
+                is_reloaded: false,
+                ..self.own.known.clone()
+            }),
             lease_holders: None,
             expected_max: self.expected_max,
             lease,

@@ -99,6 +99,18 @@ fn permanent_force_lasts_until_it_is_undone() {
 }
 
 #[test]
+fn permanent_force_lasts_until_the_removal_of_the_absent_nodes_is_decided() {
+    let mut cluster = forced_alone(&options(2));
+    assert_eq!(cluster.send(&FORCE), Ok(true));
+    let removal = Change::Wish(Wish::of(&settings(&options(1))));
+    cluster.deliver(1, &removal).expect("it is taken");
+    cluster.write(1);
+    cluster.start(&[1], &options(1));
+    assert!(cluster.ring(&[1]));
+    assert_eq!((cluster.force(), cluster.waiting()), (None, None));
+}
+
+#[test]
 fn a_member_that_restarts_learns_the_force_from_one_that_runs() {
     let mut cluster = forced_alone(&options(5));
     assert!(cluster.ring(&[1, 2]));
