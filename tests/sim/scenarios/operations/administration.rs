@@ -34,13 +34,19 @@ tests! {
 }
 
 /// Seeds that once failed.
-const ONCE_FAILED: [u64; 8] = [
+const ONCE_FAILED: [&[u64]; 6] = [
     // An added node founded a cluster.
-    100_587, // An interrupted rotation made stored votes look foreign.
-    100_663, 202_271, // A removed node left before the other one had stored the decision.
-    203_739, 206_454, // A removed node kept a voter out of the ring.
-    303_633, // A node that restarted did not wait for the lease of a removed one.
-    400_878, 401_182,
+    &[100_587],
+    // An interrupted rotation made stored votes look foreign.
+    &[100_663, 202_271],
+    // A removed node left before the other one had stored the decision.
+    &[203_739, 206_454],
+    // A removed node kept a voter out of the ring.
+    &[303_633, 387],
+    // A node that restarted did not wait for the lease of a removed one.
+    &[400_878, 401_182, 7_001_211],
+    // A reload ended quorum in favour of absent nodes, and the check did not allow it.
+    &[263, 511],
 ];
 
 fn case() -> Case {
@@ -53,7 +59,7 @@ fn case() -> Case {
 #[test]
 fn random_administration_keeps_every_promise() {
     let mut tally = Tally::default();
-    for seed in (0..150).chain(ONCE_FAILED) {
+    for seed in (0..150).chain(ONCE_FAILED.concat()) {
         let outcome = randomised::run(case().seed(seed), &case());
         if let Some(violation) = outcome.violations.first() {
             panic!("{violation}\nrepeat: {}", case().seed(seed).repeat);

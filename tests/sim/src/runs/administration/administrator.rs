@@ -327,6 +327,7 @@ impl Administrator {
             .installed_last(on)
             .filter(|_| needs_quorum && self.is_whole(on) && !self.is_quorate(on));
         let id = self.world.command(on, request);
+        self.watch.last_commands.insert(name, self.world.now());
         let (file, joiner) = (
             file.map(|(file, _)| file),
             file.and_then(|(_, joiner)| joiner),

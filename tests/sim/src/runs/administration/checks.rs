@@ -12,8 +12,10 @@
 //! | quorum returns, one ring         | after the faults, exactly the listed nodes form a ring with quorum              |
 //! | one file, one key, all votes     | they all use and have the same file and key, and have the votes of that file    |
 //! | the next change works            | that cluster applies another change                                             |
+//!
+//! As the guarantees say, a file that gives the majority to absent nodes may end quorum.
 
-use std::{fmt::Write as _, time::Duration};
+use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
 
 use protocol::{Instant, RingId, crypto::Fingerprint};
 
@@ -30,6 +32,8 @@ pub(super) struct QuorumWatch {
     rings: [Option<RingId>; MACHINES],
     /// The last time at which any node had quorum.
     last: Instant,
+    /// When the last command with this name began, or a reload was last under way.
+    pub(super) last_commands: BTreeMap<&'static str, Instant>,
 }
 
 impl Administrator {
@@ -49,6 +53,10 @@ impl Administrator {
 
     pub(super) fn watch_quorum(&mut self) {
         let now = self.world.now();
+        let is_reloading = |it: &Issued| it.name == "reload" && it.report.is_none();
+        if self.issued.iter().any(is_reloading) {
+            self.watch.last_commands.insert("reload", now);
+        }
         for machine in 0..MACHINES {
             if let Some(ring) = self.world.quorate_in(machine) {
                 (self.watch.rings[machine], self.watch.last) = (Some(ring), now);
@@ -62,6 +70,10 @@ impl Administrator {
                 && self.world.history.rings.installed_last(machine) == Some(ring)
             {
                 self.watch.rings[machine] = None;
+                if self.may_give_way(machine) {
+                    self.world.machines.last_fault = now;
+                    continue;
+                }
                 self.fail(
                     KEEPS_QUORUM,
                     format!(
@@ -84,6 +96,28 @@ impl Administrator {
                 ),
             );
         }
+    }
+
+    /// Whether a file on a member of this machine's ring gives the majority to absent nodes, and
+    /// counts: a reload has just found it, or it lists nodes that are no voters. A command must not
+    /// put such a file to use.
+    fn may_give_way(&self, machine: usize) -> bool {
+        let (members, voters) = (self.members(machine), self.voters(machine));
+        let has_just_run = |name| {
+            let last = self.watch.last_commands.get(name);
+            last.is_some_and(|at| self.world.now().since(*at) < Duration::from_secs(1))
+        };
+        let counts = |file: ConfigFile| {
+            let adds_nodes = file.listed().any(|node| !voters.contains(&node));
+            let is_commanded = has_just_run("node add") || has_just_run("config set");
+            has_just_run("reload") || adds_nodes && !is_commanded
+        };
+        let files = members
+            .iter()
+            .flat_map(|it| [self.file(*it), self.running(*it)]);
+        files
+            .flatten()
+            .any(|file| file.is_won_without(&members) && counts(file))
     }
 
     /// A file that was edited on one machine reaches no other, unless that one has had quorum

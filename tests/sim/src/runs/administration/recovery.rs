@@ -12,7 +12,8 @@
 //! - A removed machine that has returned is stopped, if it keeps a node outside that no longer
 //!   knows it.
 //! - If lost disks had half of the votes, quorum is forced. That includes the votes of a removal
-//!   that was not complete.
+//!   that was not complete. It is also forced if an edit has given the majority to machines that are
+//!   off for good, or have no files.
 
 use std::time::Duration;
 
@@ -129,7 +130,7 @@ impl Administrator {
         let needs_force = if leader.is_some() {
             self.has_lost_half(on)
         } else {
-            self.lacks_disks(file)
+            self.lacks_disks(file) || self.is_won_by_switched_off(file)
         };
         let result = if self.has_unfinished_edit(on, file) && (leader.is_some() || !needs_force) {
             self.finish_edit(on, file);
@@ -176,9 +177,14 @@ impl Administrator {
     }
 
     /// Copies one file to all nodes, reloads it, and stops the daemons that it lacks. If the edit
-    /// lacks nodes that are still voters, that part is taken back.
+    /// lacks nodes that are still voters, or adds a majority that is off, that part is taken back.
     fn finish_edit(&mut self, on: usize, mut file: ConfigFile) {
         self.owes_reload = false;
+        if self.is_won_by_switched_off(file) {
+            for machine in (0..MACHINES).filter(|machine| self.running(*machine).is_none()) {
+                file.votes[machine] = None;
+            }
+        }
         for machine in self.voters(on) {
             file.votes[machine].get_or_insert(1);
         }
@@ -258,6 +264,12 @@ impl Administrator {
             || (0..MACHINES).all(|disk| is_fenced(&disk) || self.number(disk).is_none())
     }
 
+    fn is_won_by_switched_off(&self, file: ConfigFile) -> bool {
+        let running = (0..MACHINES).filter(|machine| self.running(*machine).is_some());
+        self.made[usize::from(file.serial)].is_by_hand
+            && file.is_won_without(&Vec::from_iter(running))
+    }
+
     /// Whether a member's file removes another member, and lost disks had half of the votes that
     /// would remain.
     pub(super) fn has_lost_half(&self, on: usize) -> bool {
@@ -302,7 +314,7 @@ impl Administrator {
     }
 
     /// The machines in the voter sets on a machine's disk.
-    fn voters(&self, machine: usize) -> Vec<usize> {
+    pub(super) fn voters(&self, machine: usize) -> Vec<usize> {
         let sets = self.world.nodes()[machine].disk.voter_sets();
         sets.flat_map(|set| set.seats())
             .map(|voter| voter.node as usize - 1)
