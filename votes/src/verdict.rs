@@ -175,7 +175,7 @@ pub struct Tally<'a> {
     sets: Vec<Arc<VoterSet>>,
     /// See [`KnownSets::is_remembered`].
     is_remembered: bool,
-    /// A reload has found the files that are in use since the votes were adjusted.
+    /// See [`KnownSets::is_reloaded`].
     is_reloaded: bool,
 }
 
@@ -220,16 +220,13 @@ impl<'a> Tally<'a> {
         sets.dedup();
         sets.sort_unstable();
         sets.dedup();
-        let is_reloaded = known.is_remembered
-            && known.is_reloaded
-            && members.iter().all(|member| member.unapplied.is_none());
         let mut members: Vec<_> = members.iter().collect();
         members.sort_by_key(|member| member.node);
         Self {
             members,
             sets,
             is_remembered: known.is_remembered,
-            is_reloaded,
+            is_reloaded: known.is_remembered && known.is_reloaded,
         }
     }
 
@@ -450,16 +447,25 @@ impl<'a> Tally<'a> {
         } else {
             None
         };
-        let is_overruled = |member: &VoteReport| force.is_some() || member.is_overridden;
-        let members = self.members.iter();
-        let in_use = members.filter(|member| self.is_reloaded || !is_overruled(member));
-        let mut wishes: Vec<&Wish> = in_use.map(|member| &member.wish).collect();
+        let mut wishes: Vec<&Wish> = Vec::new();
+        if force.is_none() {
+            let in_use = self.members.iter().filter(|member| !member.is_overridden);
+            wishes.extend(in_use.map(|member| &member.wish));
+        }
         // These were read after any force, and would have ended a temporary one.
         if force != Some(Force::Permanent) {
             let unapplied = self.members.iter().flat_map(|member| &member.unapplied);
             wishes.extend(unapplied.map(|it| &it.wish));
         }
         wishes.dedup();
+        wishes.retain(|wish| !self.is_in_force(&wish.file));
+        if self.is_reloaded {
+            let unchanged = self.members.iter().filter(|member| !member.has_edit());
+            let files = unchanged.map(|member| &member.wish);
+            // Downscaling is meant to outlast reloads.
+            wishes.extend(files.filter(|wish| wish.downscale_floor.is_none()));
+            wishes.dedup();
+        }
         wishes.into_iter().filter_map(|wish| {
             let obstacle = self.why_binding(wish)?;
             Some(BindingFile {
@@ -511,11 +517,6 @@ impl<'a> Tally<'a> {
 
     fn why_binding(&self, wish: &Wish) -> Option<Obstacle> {
         let file = &wish.file;
-        // Downscaling is meant to outlast reloads.
-        let outranks_adjustment = self.is_reloaded && wish.downscale_floor.is_none();
-        if self.is_in_force(file) && !outranks_adjustment {
-            return None;
-        }
         let founders = self.founders(wish);
         if let Some(founders) = founders.filter(|nodes| self.is_meant_for(nodes, file)) {
             return Some(Obstacle::AbsentCouldFound(founders));

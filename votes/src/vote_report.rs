@@ -79,6 +79,11 @@ impl VoteReport {
         self.unapplied = None;
     }
 
+    /// Whether a reload has found another file on this node than the one in use.
+    pub(crate) fn has_edit(&self) -> bool {
+        self.unapplied.iter().any(|it| it.node == self.node)
+    }
+
     /// The seat that `set` has given to this node's state directory. The node may have another id
     /// or another address since. With both, it is a new node from the image of an old one.
     pub(crate) fn seat_in<'a>(&self, set: &'a VoterSet) -> Option<&'a Seat> {

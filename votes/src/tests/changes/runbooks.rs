@@ -188,6 +188,14 @@ fn after_a_reload_run_time_votes_give_way_to_nodes_that_could_found_a_cluster() 
 }
 
 #[test]
+fn an_edit_on_one_node_does_not_overrule_the_file_that_a_reload_finds_on_another() {
+    let mut cluster = last_men(&options(5));
+    assert!(cluster.refuse(&options(4)));
+    assert_eq!(cluster.send(&Change::ReloadRefused), Ok(false));
+    assert!(cluster.reload_by_hand(&options(4)));
+}
+
+#[test]
 fn a_reload_counts_through_restarts_of_the_members_until_the_next_shrink() {
     let mut cluster = Cluster::of(&options(7));
     cluster.shrink_to(&[1, 2, 3, 4, 5]);
