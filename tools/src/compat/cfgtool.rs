@@ -230,7 +230,9 @@ fn reload(daemon: &Daemon) -> Result<u8, Failure> {
         refused
     })?;
     if let Some(waiting) = votes_wait_for(daemon) {
-        crate::say(&format!("The new votes are not in effect yet: {waiting}"));
+        crate::say(&format!(
+            "The votes of the file are not in effect yet: {waiting}"
+        ));
     }
     if let Some(tie) = state(daemon, "runtime.quorum.lost_tie") {
         crate::say(&format!("No quorum: {tie}"));

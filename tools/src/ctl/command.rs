@@ -26,7 +26,7 @@ pub(super) struct Report {
     pub(super) waits_for: Vec<u32>,
     /// Keys that take effect at the next start.
     pub(super) restart_needed: Vec<String>,
-    /// Why the new votes are not in effect yet.
+    /// Why the votes of the file are not in effect yet.
     pub(super) votes_wait_for: Option<String>,
 }
 
@@ -163,7 +163,7 @@ pub(super) fn tell_applied(
         );
     }
     if let Some(obstacle) = &votes_wait_for {
-        message = format!("{message}\nthe new votes are not in effect yet: {obstacle}");
+        message = format!("{message}\nthe votes of the file are not in effect yet: {obstacle}");
     }
     Report {
         waits_for,
