@@ -461,9 +461,7 @@ impl<'a> Tally<'a> {
         wishes.retain(|wish| !self.is_in_force(&wish.file));
         if self.is_reloaded {
             let unchanged = self.members.iter().filter(|member| !member.has_edit());
-            let files = unchanged.map(|member| &member.wish);
-            // Downscaling is meant to outlast reloads.
-            wishes.extend(files.filter(|wish| wish.downscale_floor.is_none()));
+            wishes.extend(unchanged.map(|member| &member.wish));
             wishes.dedup();
         }
         wishes.into_iter().filter_map(|wish| {

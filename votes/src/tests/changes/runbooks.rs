@@ -249,7 +249,7 @@ fn a_refused_reload_of_the_same_votes_overrules_only_a_temporary_force() {
 }
 
 #[test]
-fn downscaling_outlasts_a_reload() {
+fn a_reload_counts_against_downscaling() {
     let file = Options {
         allow_downscale: true,
         expected_votes: Some(3),
@@ -262,8 +262,7 @@ fn downscaling_outlasts_a_reload() {
             .expect("it is taken");
         cluster.store();
     }
-    assert!(cluster.ring(&[1, 2, 3]) && cluster.reload_by_hand(&file));
-    assert!(cluster.ring(&[1, 2]));
+    assert!(cluster.ring(&[1, 2]) && !cluster.reload_by_hand(&file));
 }
 
 #[test]
