@@ -252,8 +252,12 @@ fn running_since(
 ) -> Option<Time> {
     let end = loss.end.at_most(timeline.now);
     if timeline.logs.contains_key(&loss.peer) {
-        return recording_since(timeline, loss.peer, loss)
-            .filter(|since| *since <= loss.seen || *since < end - RECONNECT);
+        let mut since = recording_since(timeline, loss.peer, loss)?;
+        // If the two were never connected, only their system clocks may say that both were running.
+        if loss.cause.is_none() {
+            since = since.max(timeline.unconfirmed_before.unwrap_or(Time::MIN));
+        }
+        return (since <= loss.seen || since < end - RECONNECT).then_some(since);
     }
     let connected_since = |&witness: &u32| {
         let mut since = recording_since(timeline, witness, loss)?;
@@ -289,8 +293,13 @@ fn recording_since(timeline: &Timeline<'_>, node: u32, loss: &Loss<'_>) -> Optio
     let Some((index, run)) = runs.filter(|(_, run)| run.start < end).last() else {
         return was_running.then_some(Time::MIN);
     };
-    // A peer that was fenced after a cut has run at least until the cut was noticed.
-    let has_seen_the_loss = node == loss.peer && run.end + SLACK >= End::At(loss.seen);
+    // A peer that was fenced after a cut has run at least until the cut was noticed, or until a first
+    // connection was due.
+    let noticed = match loss.cause {
+        Some(_) => loss.seen - SLACK,
+        None => loss.seen + RECONNECT,
+    };
+    let has_seen_the_loss = node == loss.peer && run.end >= End::At(noticed);
     if run.end < End::At(end) && !has_seen_the_loss {
         None
     } else if index == 0 && was_running {
