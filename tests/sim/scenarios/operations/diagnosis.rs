@@ -59,6 +59,7 @@ fn incidents_that_once_got_a_false_statement_get_none() {
         5722,
         6010,
         7260,
+        61_141_000_129,
         61_141_000_278,
         61_141_000_945,
     ];

@@ -569,8 +569,11 @@ impl Checker<'_> {
                 "it lasted at least {} ms",
                 ms(stretch)
             );
-            let is_without = effect.kind == EffectKind::NoQuorum
-                && self.trial.world.quorate_in(node as usize - 1).is_none();
+            // The last sample is one tick old.
+            let is_without = match effect.kind {
+                EffectKind::NoQuorum => self.trial.world.quorate_in(node as usize - 1).is_none(),
+                _ => !self.trial.members(observer as usize - 1).contains(&node),
+            };
             ensure!(
                 !effect.is_ongoing
                     || is_without

@@ -172,6 +172,16 @@ impl Trial {
         }
     }
 
+    /// The members of the ring that a node has installed.
+    pub(super) fn members(&self, index: usize) -> Nodes {
+        let executive = self.world.nodes()[index].executive.as_ref();
+        let ring = executive.and_then(|it| it.position(Instant::ZERO).ring);
+        let members = ring
+            .iter()
+            .flat_map(|ring| self.world.history.rings.members(*ring));
+        members.copied().collect()
+    }
+
     /// The nodes on which the daemon answers.
     pub(super) fn running(&self) -> Vec<u32> {
         (1..=self.plan.nodes)
@@ -517,11 +527,7 @@ impl Trial {
                 .samples
                 .last()
                 .filter(|last| last.run == Some(run));
-            let members = ring
-                .iter()
-                .flat_map(|ring| self.world.history.rings.members(*ring))
-                .copied()
-                .collect();
+            let members = self.members(index);
             let is_quorate = self.world.quorate_in(index).is_some();
             sample = Sample {
                 run: Some(run),
