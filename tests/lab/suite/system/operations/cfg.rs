@@ -443,7 +443,10 @@ fn new_nodes_that_start_with_a_refused_file_are_the_only_ones_with_quorum() {
         );
         let ctl = sandbox::program("corosyncctl");
         let (_, _, errors) = run(cluster, 1, ctl.to_str().expect("UTF-8"), &["reload"]);
-        assert!(errors.contains("waiting: a changed file"), "{errors}");
+        assert!(
+            errors.contains("waiting: a changed or reloaded file"),
+            "{errors}"
+        );
     };
 
     let renamed = first.replace("cluster_name = \"", "cluster_name = \"other-");
