@@ -42,8 +42,8 @@ impl World {
                 continue;
             };
             let lasts = now.since(last_fault.max(*progress.since.get_or_insert(now)));
-            if lasts > bound && lasts > bound.mul_f64(self.transmissions(index)) {
-                self.progress.entry(index).or_default().since = None;
+            if lasts > bound {
+                progress.since = None;
                 let name = &self.nodes[index].identity.name;
                 self.note(
                     "progress",
@@ -53,24 +53,6 @@ impl World {
                 );
             }
         }
-    }
-
-    /// How many attempts it takes on average until a request and its answer both pass the worst path
-    /// in a node's ring. No protocol has a fixed bound under random loss.
-    fn transmissions(&self, index: usize) -> f64 {
-        let ring = |node| self.history.rings.installed_last(node);
-        let members = || (0..self.nodes.len()).filter(|node| ring(*node) == ring(index));
-        let loss = |(from, to)| {
-            let links = self.shared_links(from, to);
-            links
-                .map(|link| self.networks[link].quality(from, to).loss)
-                .min()
-        };
-        let paths = members().flat_map(|from| members().map(move |to| (from, to)));
-        let worst = paths.filter(|(from, to)| from != to).filter_map(loss).max();
-        // The limit keeps the check from excusing a path that passes nothing.
-        let passing = 1.0 - f64::from(worst.unwrap_or(0).min(750)) / 1000.0;
-        passing.powi(-2)
     }
 
     /// If clients rely on the node to deliver: whether messages are queued there, and how long a
