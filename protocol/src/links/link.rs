@@ -372,7 +372,10 @@ impl Link {
         if bytes <= base {
             frame.tally = self.estimator.number();
         }
-        // Nor is an answer expected for a packet above the known path MTU.
+        if is_ping && bytes <= base {
+            self.path.on_small_sent(challenge);
+        }
+        // No answer is expected for a packet above the known path MTU.
         let expects_answer = is_ping && bytes <= self.frame_bytes();
         if expects_answer && let Some(health) = &mut self.health {
             health.on_ping(challenge, remote.vouched, &local.timeouts);

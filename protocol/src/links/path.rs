@@ -3,9 +3,12 @@
 //! A session is proven with packets of the base size, which every path must carry. From then on
 //! this node searches for larger sizes as in RFC 8899. It sends pings that are padded to several
 //! sizes at once; an answer proves that a packet of that size arrived. Each sender searches its own
-//! direction of the path. A ping counts as lost only if a later one was answered, because a silent
-//! peer proves nothing about sizes. Only then is it repeated: if it waits in the queue of a slow
-//! port, more large pings would lengthen that queue.
+//! direction of the path.
+//!
+//! A lost ping counts against its size only if the next small ping, its *control*, was answered.
+//! So on a path that loses all sizes alike, an answer is always more likely than a counted loss. A
+//! ping is repeated only after a later one was answered: if it waits in the queue of a slow port,
+//! more large pings would lengthen that queue.
 //!
 //! The size in use is tested with every fifth heartbeat, and at once if the ring loses a frame
 //! repeatedly. A larger size is tried every ten seconds. MTU reports from the local interface or a
@@ -36,11 +39,12 @@ const DIVISIONS: usize = 4;
 /// The search stops when the remaining interval is this small, in bytes.
 const GRAIN: usize = 8;
 
-/// After this many lost pings, a larger size counts as too large.
+/// After this many counted losses, a larger size counts as too large.
 const LOSSES_SEARCH: u32 = 3;
 
 /// The same for the size in use. The limit is higher, because smaller frames reduce throughput. On
-/// a path that loses every tenth datagram, seven losses in a row happen by chance once in days.
+/// a path that loses every tenth datagram, this happens by chance once in days. At any rate of
+/// loss, it happens in less than one of 128 tests.
 const LOSSES_IN_USE: u32 = 7;
 
 /// Time between two attempts to raise the size in use.
@@ -73,6 +77,9 @@ struct Asked {
     size: usize,
     /// The challenge of the last ping; `None` before the first one.
     challenge: Option<Challenge>,
+    /// The challenge of the first small ping after it.
+    control: Option<Challenge>,
+    is_control_answered: bool,
     losses: u32,
 }
 
@@ -144,7 +151,7 @@ impl PathMtu {
     /// follow. `echoed` is the latest challenge that the peer has echoed, and `wait` the time that
     /// it has to answer.
     pub(super) fn step(&mut self, now: Instant, echoed: Challenge, wait: Duration) -> Probes {
-        self.evaluate(echoed);
+        self.evaluate();
         self.search();
         self.due = if self.asked.is_empty() {
             Instant::NEVER
@@ -169,6 +176,16 @@ impl PathMtu {
     pub(super) fn on_sent(&mut self, size: usize, challenge: Challenge) {
         if let Some(asked) = self.asked.iter_mut().find(|asked| asked.size == size) {
             asked.challenge = Some(challenge);
+            asked.control = None;
+        }
+    }
+
+    /// Records a ping of at most the base size.
+    pub(super) fn on_small_sent(&mut self, challenge: Challenge) {
+        for asked in &mut self.asked {
+            if asked.challenge.is_some() {
+                asked.control.get_or_insert(challenge);
+            }
         }
     }
 
@@ -177,16 +194,17 @@ impl PathMtu {
             self.asked.push(Asked {
                 size,
                 challenge: None,
+                control: None,
+                is_control_answered: false,
                 losses: 0,
             });
         }
     }
 
-    /// Counts losses when the time to answer is over. `echoed` is the latest challenge that the
-    /// peer has echoed.
-    fn evaluate(&mut self, echoed: Challenge) {
+    /// Counts losses when the time to answer is over.
+    fn evaluate(&mut self) {
         for asked in &mut self.asked {
-            asked.losses += u32::from(asked.challenge.is_some_and(|challenge| challenge < echoed));
+            asked.losses += u32::from(std::mem::take(&mut asked.is_control_answered));
         }
         let in_use = |asked: &Asked| asked.size == self.mtu && asked.losses >= LOSSES_IN_USE;
         if self.asked.iter().any(in_use) {
@@ -259,6 +277,9 @@ impl PathMtu {
 
     /// Handles the answer to a ping.
     pub(super) fn on_echo(&mut self, now: Instant, challenge: Challenge) {
+        for asked in &mut self.asked {
+            asked.is_control_answered |= asked.control == Some(challenge);
+        }
         let Some(size) = self
             .asked
             .iter()

@@ -112,6 +112,39 @@ fn a_lost_packet_in_ten_is_not_taken_for_a_small_path() {
 }
 
 #[test]
+fn heavy_loss_of_all_sizes_is_rarely_taken_for_a_small_path() {
+    let mut shrunk = 0;
+    for seed in 0..4 {
+        let mut world = started(carries(1_500), seed);
+        world.run(ms(1_000));
+        world.weather.loss = 400;
+        let mut before = world.host(1).mtu_to(2);
+        for _ in 0..1_200 {
+            world.run(ms(100));
+            let mtu = world.host(1).mtu_to(2);
+            shrunk += u32::from(before == Some(1_500) && mtu.is_some_and(|mtu| mtu < 1_500));
+            before = mtu;
+        }
+    }
+    assert!(shrunk <= 3, "{shrunk} times in eight minutes");
+}
+
+#[test]
+fn a_path_that_shrinks_is_noticed_despite_heavy_loss() {
+    for seed in 0..4 {
+        let mut world = started(carries(9_000), seed);
+        world.run(ms(1_000));
+        world.weather = Weather {
+            loss: 300,
+            ..carries(1_500)
+        };
+        world.run(ms(5_000));
+        let mtu = world.host(1).mtu_to(2);
+        assert!(mtu.is_some_and(|mtu| mtu <= 1_500), "seed {seed}: {mtu:?}");
+    }
+}
+
+#[test]
 fn a_peer_that_is_silent_says_nothing_about_sizes() {
     let mut world = started(carries(1_500), 1);
     world.run(ms(1_000));
