@@ -25,21 +25,21 @@ impl Backoff {
         if works {
             self.works_since.get_or_insert(now);
         } else if self.works_since.is_some() {
-            self.fail(now);
+            self.fail(now, Self::FIRST);
         }
     }
 
-    /// Records a failure.
-    pub(super) fn fail(&mut self, now: Instant) {
+    /// Records a failure. `first` is the wait unless this is a relapse.
+    pub(super) fn fail(&mut self, now: Instant, first: Duration) {
         let memory = (self.wait * Self::FORGIVEN_WAITS).max(Self::FORGIVEN_MIN);
         let is_relapse = self
             .works_since
             .take()
             .is_some_and(|since| now.since(since) < memory);
         self.wait = if is_relapse {
-            (self.wait * 2).clamp(Self::FIRST, Self::MAX)
+            (self.wait * 2).clamp(first, Self::MAX)
         } else {
-            Self::FIRST
+            first
         };
     }
 

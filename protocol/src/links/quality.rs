@@ -14,10 +14,12 @@
 //! on a link that was losing nothing does not count, and losses are reported only after several
 //! separate gaps.
 //!
-//! A poor link is good again after a period without evidence: two seconds, doubled after each
+//! A poor link is good again after a period without evidence: one second, doubled after each
 //! relapse, up to five minutes. By then, a second test must have decided for "every fourth frame is
 //! lost" against "two of five". Otherwise a link between these shares would change its quality
 //! repeatedly, and its node would enter and leave the ring.
+
+use std::time::Duration;
 
 use super::{backoff::Backoff, prober::WATCHED};
 use crate::{mutant, time::Instant};
@@ -131,9 +133,12 @@ const DOUBTFUL_LOST: u32 = WHOLE / 6;
 const DOUBTFUL_BEATS: u32 = 3;
 /// A poor link that loses a larger share than this cannot become good.
 const CLEAN_LOST: u32 = WHOLE / 5 * 2;
+/// The first probation. It is shorter than the test of the recovery, so that a node returns after
+/// a single period of losses as soon as with corosync.
+const PROBATION_FIRST: Duration = Duration::from_secs(1);
 /// A link is also good after this many probations if there are too few frames for the test of its
 /// recovery.
-const PROBATIONS_UNSURE: u32 = 5;
+const PROBATIONS_UNSURE: u32 = 10;
 
 /// Losses at which a warning is logged, and those below which they count as over. Either must last
 /// for [`WATCHED`].
@@ -289,7 +294,7 @@ impl QualityEstimator {
     /// Puts the link on probation. If it is already, its recovery starts again.
     fn begin_probation(&mut self, now: Instant) {
         if self.probation.is_none() {
-            self.backoff.fail(now);
+            self.backoff.fail(now, PROBATION_FIRST);
         }
         self.probation = Some(Probation {
             began: self.poor_since().unwrap_or(now),
@@ -408,8 +413,6 @@ impl QualityEstimator {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     const STEP: Duration = Duration::from_millis(50);
@@ -499,7 +502,7 @@ mod tests {
     fn a_poor_link_is_good_again_after_a_probation_that_doubles_with_each_relapse() {
         let mut pair = Pair::new(1);
         let mut waits = Vec::new();
-        for _ in 0..9 {
+        for _ in 0..10 {
             assert!(matches!(
                 pair.run(95, 95, seconds(60)),
                 Some((_, Quality::Poor))
@@ -509,7 +512,7 @@ mod tests {
             };
             waits.push(took.as_secs());
         }
-        let probations = [2, 4, 8, 16, 32, 64, 128, 256, 300];
+        let probations = [1, 2, 4, 8, 16, 32, 64, 128, 256, 300];
         assert!(
             waits
                 .iter()
