@@ -28,7 +28,7 @@ pub(super) fn check(facts: &Facts, found: &mut Found) {
                 .add(Critical, Cause::Unclean, [node], text)
                 .remedy(Investigate, "stonith_admin --history '*' --verbose");
         } else if !state.is_online && local.is_member(node) {
-            let text = "in the ring, but pacemaker is not running there";
+            let text = "in the ring, but pacemaker is not running there, or has not joined yet";
             found
                 .add(Warning, Cause::WithoutPacemaker, [node], text)
                 .remedy_there(FixClient, "systemctl start pacemaker");

@@ -81,10 +81,12 @@ fn parse(report: &str) -> Option<Pacemaker> {
     let ids = ids.collect();
     let node = |element: Node<'_, '_>| {
         let is = |name: &'static str| element.attribute(name) == Some("true");
+        // A member of the ring on which pacemaker has not joined is shown as online and in standby.
+        let has_joined = !is("pending");
         let state = PacemakerNode {
-            is_online: is("online"),
+            is_online: is("online") && has_joined,
             is_unclean: is("unclean"),
-            is_set_aside: is("standby") || is("maintenance"),
+            is_set_aside: (is("standby") || is("maintenance")) && has_joined,
         };
         Some((element.attribute("id")?.parse().ok()?, state))
     };
@@ -197,6 +199,7 @@ mod tests {
   <nodes>
     <node name="alpha" id="1" online="true" standby="false" maintenance="false" unclean="false" type="member"/>
     <node name="beta" id="2" online="false" standby="false" maintenance="false" unclean="true" type="member"/>
+    <node name="gamma" id="3" online="true" standby="true" maintenance="false" pending="true" unclean="false" type="member"/>
     <node name="far" id="far" online="true" standby="false" maintenance="false" unclean="false" type="remote"/>
   </nodes>
   <resources><resource id="ip"><node name="alpha" id="1" cached="true"/></resource></resources>
@@ -217,7 +220,7 @@ mod tests {
             ..PacemakerNode::default()
         };
         let expected = Pacemaker {
-            nodes: [(1, online), (2, unclean)].into(),
+            nodes: [(1, online), (2, unclean), (3, PacemakerNode::default())].into(),
             has_quorum: true,
             failures: 1,
             fencings: vec![
