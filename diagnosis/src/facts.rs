@@ -105,14 +105,16 @@ pub struct ResourceStart {
     pub node: u32,
     /// It was promoted, not started.
     pub is_promotion: bool,
-    /// When that was complete, in Unix time by the clock of that node.
-    pub time_ms: u64,
+    /// When it began, in Unix time by the clock of that node.
+    pub began_ms: u64,
+    /// How long it took.
+    pub lasted_ms: u64,
 }
 
 /// A node, as pacemaker sees it.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct PacemakerNode {
-    /// Pacemaker runs there.
+    /// Pacemaker runs there, and has joined the others.
     pub is_online: bool,
     /// It was lost, and has not been fenced.
     pub is_unclean: bool,

@@ -33,7 +33,8 @@ impl Cluster {
             resource: "db".to_owned(),
             node,
             is_promotion: node == 2,
-            time_ms: EPOCH_MS + ms(at),
+            began_ms: EPOCH_MS + ms(at),
+            lasted_ms: 0,
         };
         let pacemaker = Pacemaker {
             has_quorum: true,
@@ -205,6 +206,28 @@ fn a_crash_its_fencing_and_the_recovery_are_one_story() {
     let story = only_story(&cluster.fenced(15.0));
     assert_eq!(story[0], "corosync on node 3 crashed or was killed");
     assert_eq!(story[2..], fenced);
+}
+
+#[test]
+fn a_start_after_the_return_of_a_node_is_a_recovery_only_if_it_continues_one() {
+    let mut cluster = Cluster::new(3);
+    cluster.lose(10.0, &[1, 2], &[3], PeerLoss::Crashed);
+    cluster.start(3, 20.0, PreviousRun::MachineRestarted, Some(9.0));
+    cluster.heal(21.0);
+    let start = |(resource, began, lasted): (&str, f64, f64)| ResourceStart {
+        resource: resource.to_owned(),
+        node: 1,
+        is_promotion: false,
+        began_ms: EPOCH_MS + ms(began),
+        lasted_ms: ms(lasted),
+    };
+    let starts = [("moved", 90.0, 1.0), ("ip", 57.0, 1.0), ("db", 16.0, 40.0)];
+    let mut facts = cluster.fenced(15.0);
+    facts.pacemaker.as_mut().unwrap().starts = starts.map(start).into();
+    assert_eq!(
+        only_story(&facts)[3..],
+        ["db ran on node 1 after 46 s", "ip ran on node 1 after 48 s"]
+    );
 }
 
 #[test]

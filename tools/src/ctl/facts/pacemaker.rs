@@ -175,12 +175,12 @@ fn start(operation: Node<'_, '_>) -> Option<ResourceStart> {
         .ancestors()
         .find(|it| it.has_tag_name("node_state"))?;
     let number = |name| operation.attribute(name)?.parse::<u64>().ok();
-    let began_ms = number("last-rc-change")?.checked_mul(1_000)?;
     Some(ResourceStart {
         resource: resource.attribute("id")?.to_owned(),
         node: node.attribute("id")?.parse().ok()?,
         is_promotion,
-        time_ms: began_ms.checked_add(number("exec-time").unwrap_or(0))?,
+        began_ms: number("last-rc-change")?.checked_mul(1_000)?,
+        lasted_ms: number("exec-time").unwrap_or(0),
     })
 }
 
