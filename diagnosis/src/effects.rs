@@ -66,10 +66,7 @@ pub(crate) fn add(timeline: &Timeline<'_>, groups: &[Group<'_>], incidents: &mut
 fn interruptions<'a>(timeline: &Timeline<'a>, groups: &[Group<'_>]) -> Vec<Span<'a>> {
     let mut spans = timeline.spans(Kind::Ring);
     // A ring does not lack a node that has left it to be removed.
-    let was_removed = |span: &Span<'_>| {
-        matches!(&span.row.what, NodeEvent::Ring { left, .. } if left.contains(&span.about))
-            && timeline.peer(span.row.node, span.about).is_none()
-    };
+    let was_removed = |span: &Span<'_>| timeline.has_left_for_good(span.row, span.about);
     spans.retain(|span| span.about != span.row.node && !was_removed(span));
     for mut span in timeline.spans(Kind::QuorumLost) {
         // A paused node records the loss when it resumes, but its lease has expired long before.

@@ -234,8 +234,8 @@ fn witnessed_exits<'a>(timeline: &Timeline<'a>, losses: &[Loss<'a>]) -> Vec<Symp
         if let NodeEvent::Ring { left, .. } = &row.what {
             let stop = |&node| Symptom::at(Cause::Stopped, row).on_path(node, node);
             // A node that was removed from the configuration is not missed.
-            let is_listed = |node: &&u32| timeline.peer(row.node, **node).is_some();
-            exits.extend(left.iter().filter(is_listed).map(stop));
+            let is_missed = |node: &&u32| !timeline.has_left_for_good(row, **node);
+            exits.extend(left.iter().filter(is_missed).map(stop));
         }
     }
     let mut add = |evidence, cause| {

@@ -141,6 +141,17 @@ impl<'a> Timeline<'a> {
         self.state(node)?.nodes.get(&peer)
     }
 
+    /// Whether `peer` has left the ring of this row to be removed from the configuration.
+    pub(crate) fn has_left_for_good(&self, ring: Row<'_>, peer: u32) -> bool {
+        let has_it = |later: Row<'_>| {
+            later.at > ring.at
+                && matches!(&later.what, NodeEvent::Ring { members, .. } if members.contains(&peer))
+        };
+        matches!(&ring.what, NodeEvent::Ring { left, .. } if left.contains(&peer))
+            && self.peer(ring.node, peer).is_none()
+            && !self.rows_of(ring.node, EventKind::Ring).any(has_it)
+    }
+
     /// The interface of a node on a link, or else on its only link, if the node has told it.
     pub(crate) fn interface(&self, node: u32, link: Option<u8>) -> Option<&'a str> {
         let own = match (link, &self.state(node)?.host.network[..]) {

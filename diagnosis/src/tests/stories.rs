@@ -231,6 +231,23 @@ fn a_start_after_the_return_of_a_node_is_a_recovery_only_if_it_continues_one() {
 }
 
 #[test]
+fn a_planned_restart_stays_planned_after_the_removal_of_its_node() {
+    let mut cluster = Cluster::new(3);
+    cluster.lose(10.0, &[1, 2], &[3], PeerLoss::Restarted);
+    cluster.heal(10.5);
+    cluster.lose(50.0, &[1, 2], &[3], PeerLoss::Reconfigured);
+    for event in cluster.0.iter_mut().flat_map(|state| &mut state.events) {
+        if let NodeEvent::Ring { lost, left, .. } = &mut event.what {
+            left.clone_from(lost);
+        }
+    }
+    for node in [1, 2] {
+        cluster.on(node).nodes.remove(&3);
+    }
+    assert_eq!(cluster.incidents(), [(Cause::Stopped, vec![3], vec![])]);
+}
+
+#[test]
 fn the_reboot_of_a_fenced_node_is_not_taken_for_the_cause() {
     for (is_cut, cause) in [(true, "the network between"), (false, "node 3 fell silent")] {
         let mut cluster = Cluster::new(3);
