@@ -130,7 +130,7 @@ fn process(timeline: &Timeline<'_>, node: u32, host: &Host, found: &mut Found) {
     if host.is_real_time == Some(false) {
         let text = "the daemon runs without real-time priority: high CPU load can cause token \
                     timeouts and get the node fenced";
-        let fix = "set LimitRTPRIO=99 for the service (a container needs CAP_SYS_NICE)";
+        let fix = "set LimitRTPRIO=99 for the service and any container around it";
         found
             .add(Warning, Cause::NoRealTime, [node], text)
             .remedy_there(RestartDaemon, format!("{fix}, then: {restart}"));
