@@ -13,7 +13,7 @@ use crate::{
 /// Fence agents, their delays and the start of resources take at most this long.
 const REACTION_MAX: Delta = Delta::seconds(120);
 
-/// Pacemaker begins the next action of a recovery within this time after the last one.
+/// An action that begins within this time after the last one is taken for the same recovery.
 const STEP_MAX: Delta = Delta::seconds(10);
 
 /// Pacemaker's times are rounded down to seconds.
