@@ -290,15 +290,9 @@ impl Merge {
             .iter()
             .filter_map(|m| self.notices.get(m))
             .flat_map(|notice| &notice.members);
-        let all: BTreeSet<_> = ring
-            .iter()
-            .chain(&ready)
-            .chain(with)
-            .copied()
-            .take(MEMBERS_MAX)
-            .collect();
+        let mut all = first_distinct(ring.iter().chain(&ready).chain(with).copied());
         // A node with a doubtful link is excluded, even if another ring lists it.
-        let all: Vec<_> = all.into_iter().filter(|m| !doubtful.contains(m)).collect();
+        all.retain(|member| !doubtful.contains(member));
         let group = common.reach.group_if_better(&all, ring);
         let heard = |m: &Member| common.installed.has_member(*m) || ready.contains(m);
         if group.iter().all(heard) {
@@ -371,13 +365,8 @@ impl Merge {
             .arm_earlier(Timer::MergeDetect, common.now + common.settings.merge);
         let serial = common.next_serial();
         let ring = &common.installed.members;
-        let listed: BTreeSet<_> = ring
-            .iter()
-            .copied()
-            .chain(common.reach.peers())
-            .take(MEMBERS_MAX)
-            .collect();
-        let reach = common.reach.table(listed.into_iter().collect());
+        let listed = first_distinct(ring.iter().copied().chain(common.reach.peers()));
+        let reach = common.reach.table(listed);
         let notice = MergeDetect {
             ring: common.installed.ring,
             serial,
@@ -393,4 +382,15 @@ impl Merge {
         let frame = common.build(|out| notice.encode(out));
         common.send_large(Routing::Redundant, Destination::All, frame);
     }
+}
+
+/// As many different members as a ring can have, ascending. The first ones take precedence.
+fn first_distinct(members: impl Iterator<Item = Member>) -> Vec<Member> {
+    let mut distinct = BTreeSet::new();
+    for member in members {
+        if distinct.len() < MEMBERS_MAX {
+            distinct.insert(member);
+        }
+    }
+    distinct.into_iter().collect()
 }

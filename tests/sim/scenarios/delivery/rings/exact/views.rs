@@ -1,5 +1,9 @@
 //! Members that disagree about which nodes are up, and members that send false information.
 
+use std::ops::RangeInclusive;
+
+use sim::effort::short_or;
+
 use super::*;
 
 fn ms(ms: u64) -> Duration {
@@ -243,4 +247,56 @@ fn a_node_that_still_waits_for_another_refuses_to_go_on_without_it() {
         [1, 2, 2],
         "one change"
     );
+}
+
+#[test]
+fn rings_merge_up_to_the_largest_size() {
+    // From 66 nodes on, a ring and the peers of a member are more than 128 entries, with duplicates.
+    let nodes = short_or(66, 128);
+    let mut net = Net::new(nodes);
+    run_until_ring(&mut net, 1..=nodes);
+    for last_of_low in short_or(vec![nodes - 1], vec![nodes - 1, nodes / 2]) {
+        let (low, high) = (1..=last_of_low, last_of_low + 1..=nodes);
+        let report = |net: &mut Net, change| {
+            for one in low.clone() {
+                high.clone().for_each(|other| link(net, one, other, change));
+            }
+        };
+        net.cut(move |from, to| (from <= last_of_low) != (to <= last_of_low));
+        report(&mut net, PeerChange::Down);
+        run_until_ring(&mut net, low.clone());
+        run_until_ring(&mut net, high.clone());
+
+        net.cut(|_, _| false);
+        report(&mut net, PeerChange::Up);
+        run_until_ring(&mut net, 1..=nodes);
+    }
+}
+
+#[test]
+fn a_ring_of_the_largest_size_has_room_for_members_that_restart() {
+    // With 128 nodes, the old and the new incarnations together are more than a join can list.
+    let nodes = short_or(8, 128);
+    let mut net = Net::new(nodes);
+    run_until_ring(&mut net, 1..=nodes);
+    for restarting in [1, nodes / 4] {
+        let stored = fixtures::ring_seq(net.ring(nodes));
+        for node in 1..=restarting {
+            net.crash(node);
+            net.start_with(node, stored);
+        }
+        run_until_ring(&mut net, 1..=nodes);
+    }
+}
+
+/// Runs until all of these nodes have installed a ring of exactly them.
+#[track_caller]
+fn run_until_ring(net: &mut Net, nodes: RangeInclusive<u32>) {
+    let members: Vec<u32> = nodes.clone().collect();
+    let lacks_it = |rings: &Rings| {
+        let mut nodes = nodes.clone();
+        nodes.any(|node| rings.monitor.members(node) != members)
+    };
+    let took = net.run_while(secs(15), lacks_it);
+    assert!(took.is_some(), "no ring of {nodes:?}");
 }
