@@ -38,9 +38,16 @@ fn cold_start(case: &Case) -> (World, Duration) {
     let mut world = case.daemons(Options::default());
     world.start_all();
     let took = world.run_until_operational();
-    // After this, the start causes no more changes.
-    world.run_for(Duration::from_secs(5));
+    // After this, the start causes no more changes, and delays no failure detection.
+    world.run_for(start_grace(case).max(Duration::from_secs(5)));
     (world, took)
+}
+
+/// For this long after its start, a node may be busy with its handshakes, and is not evicted for
+/// its silence. See `docs/decisions/0026-large-clusters.md`.
+fn start_grace(case: &Case) -> Duration {
+    let above_small = u32::try_from(case.nodes - 16).expect("few nodes");
+    Duration::from_millis(160) * above_small
 }
 
 /// Every client sends a message, and all get all of them.
@@ -95,9 +102,12 @@ fn one_node_that_comes_and_goes_costs_a_large_cluster_one_change_each_time() {
         let (victim, rest) = case.names().split_last().expect("many");
         let before = world.rings_told();
         let times = if case.nodes > 64 { 1 } else { 3 };
+        let mut evicted_max = FORMED_MAX;
         for _ in 0..times {
             world.crash(victim);
-            world.run_until_rings(&[rest], FORMED_MAX);
+            world.run_until_rings(&[rest], evicted_max);
+            // The next time, it dies just after its start.
+            evicted_max = FORMED_MAX.max(start_grace(case) + Duration::from_secs(1));
             world.restart(victim);
             world.run_until_rings(&[case.names()], FORMED_MAX);
         }
@@ -140,5 +150,5 @@ fn one_node_that_hears_half_of_a_large_cluster_is_left_out_once() {
     });
 }
 
-/// The longest time until a large ring has formed, whatever happened before.
+/// The longest time until a large ring has formed.
 const FORMED_MAX: Duration = Duration::from_secs(5);
