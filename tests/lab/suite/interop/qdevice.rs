@@ -49,8 +49,7 @@ fn a_device_keeps_one_of_two_nodes_quorate_when_the_other_dies() {
         // A watcher waits until the daemon serves it, but a qdevice does not.
         watches[usize::from(victim) - 1] = cluster.watch(victim, 1, false);
         devices[usize::from(victim) - 1] = Qdevice::start(&cluster, victim);
-        wait_votes(&mut watches, 3);
-        qnetd.wait_clients(&cluster, 2);
+        wait_both_devices(&cluster, &qnetd, &mut watches);
     }
     assert!(devices.iter_mut().all(Qdevice::is_running));
 }
@@ -250,9 +249,15 @@ fn cluster_of(nodes: NodeNumber, device: &DeviceSpec) -> Cluster {
 fn registered(cluster: &Cluster, qnetd: &Qnetd) -> (Vec<Watch>, Vec<Qdevice>) {
     let mut watches: Vec<_> = [1, 2].map(|number| cluster.watch(number, 1, false)).into();
     let devices: Vec<_> = [1, 2].map(|number| Qdevice::start(cluster, number)).into();
-    wait_votes(&mut watches, 3);
+    wait_both_devices(cluster, qnetd, &mut watches);
+    (watches, devices)
+}
+
+/// Waits until the device of each node votes.
+fn wait_both_devices(cluster: &Cluster, qnetd: &Qnetd, watches: &mut [Watch]) {
+    wait_votes(watches, 3);
     qnetd.wait_clients(cluster, 2);
-    for watch in &mut watches {
+    for watch in watches {
         // One device's vote counts for both nodes, so the other one may still be registering.
         let votes =
             || Some(watch.info()).filter(|info| info.flags & QDEVICE_FLAGS == QDEVICE_VOTES);
@@ -262,7 +267,6 @@ fn registered(cluster: &Cluster, qnetd: &Qnetd) -> (Vec<Watch>, Vec<Qdevice>) {
             "{info:?}"
         );
     }
-    (watches, devices)
 }
 
 /// Waits until each node counts `total` votes in the whole cluster.
