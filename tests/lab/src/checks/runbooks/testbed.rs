@@ -166,6 +166,12 @@ impl Testbed {
         })
     }
 
+    /// Whether a daemon has been in a ring with another node since its start.
+    pub(super) fn has_met_another(&self, host: NodeNumber) -> bool {
+        let mut history = self.watchers[&host].history().iter();
+        history.any(|it| it.kind == "quorum" && it.members.len() > 1)
+    }
+
     /// The number of rings that have quorum.
     pub(super) fn quorate_rings(&self, site: &Site) -> usize {
         let views = site.active().into_iter().filter_map(|host| self.view(host));

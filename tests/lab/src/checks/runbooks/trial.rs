@@ -245,6 +245,11 @@ impl<'a> Player<'a> {
             self.trial.remarks.push(remark.to_owned());
             return Err(Ending::Holds);
         }
+        if symptom == Symptom::SplitBrain && self.has_pair_met_sooner(partition) {
+            let remark = "ends in a SPLIT BRAIN of two_node: corosync's pair had not met yet";
+            self.trial.remarks.push(remark.to_owned());
+            return Err(Ending::Holds);
+        }
         if !matches!(symptom, Symptom::NoQuorum | Symptom::FewerVotes) {
             return Err(worse(symptom));
         }
@@ -277,6 +282,15 @@ impl<'a> Player<'a> {
             Some((_, partition)) => Err(Ending::Worse(Symptom::ForceFails, partition.to_string())),
             None => Ok(partitions),
         }
+    }
+
+    /// With `two_node`, a node has quorum alone once it has met the other one. Our daemon joins
+    /// sooner, so a cut can come after our pair has met, and before corosync's has.
+    fn has_pair_met_sooner(&self, partition: &Partition) -> bool {
+        let host = partition.first();
+        partition.file.has(Feature::TwoNode)
+            && self.ours.has_met_another(host)
+            && !self.theirs.has_met_another(host)
     }
 
     /// The state of both clusters as soon as ours is no worse, or else after [`PATIENCE`].
