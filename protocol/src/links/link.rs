@@ -39,6 +39,8 @@ pub(super) struct Link {
     /// While the link is not connected: how often the peer proved that it is alive, without proof
     /// that the path carries the base size.
     narrow: u32,
+    /// The last of these proofs. A peer that receives nothing keeps echoing the same challenge.
+    narrow_proof: Challenge,
     /// While the link is not connected: since when the peer's frames have arrived without a long
     /// gap, and without a report.
     greeted: Instant,
@@ -89,6 +91,7 @@ impl Link {
             attempts: Attempts::new(now),
             traffic: LinkTraffic::default(),
             narrow: 0,
+            narrow_proof: Challenge::default(),
             greeted: now,
             mtu_found: None,
             since: now,
@@ -451,11 +454,12 @@ impl Link {
         }
     }
 
-    /// The peer is alive, but there is no proof that datagrams of the base size pass over this
-    /// link.
-    pub(super) fn on_narrow(&mut self, local: &mut Endpoint) {
+    /// The peer has echoed `proof`, but that does not show that datagrams of the base size pass
+    /// over this link.
+    pub(super) fn on_narrow(&mut self, local: &mut Endpoint, proof: Challenge) {
         // A larger answer may still be waiting in the socket.
-        if !local.timeouts.is_behind() {
+        if proof > self.narrow_proof && !local.timeouts.is_behind() {
+            self.narrow_proof = proof;
             self.narrow = self.narrow.saturating_add(1);
         }
         self.hurry(local);

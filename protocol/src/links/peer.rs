@@ -394,7 +394,7 @@ impl Peer {
                 self.prove(local, at);
             }
         } else {
-            link.on_narrow(local);
+            link.on_narrow(local, proof);
         }
     }
 
@@ -438,7 +438,7 @@ impl Peer {
             (_, None) => self.say(local, at, Kind::Pong(echo), bytes),
             (kind, Some(proof)) => {
                 if !self.accept(local, at, &claim, proof) {
-                    self.links[at].on_narrow(local);
+                    self.links[at].on_narrow(local, proof);
                     if !matches!(kind, Kind::Pong(_)) {
                         self.say(local, at, Kind::Pong(echo), bytes);
                     }
