@@ -6,7 +6,7 @@ use super::found::Found;
 use crate::{
     cause::Cause,
     problem::{Action::Configure, EffectKind, Incident, Measure, Severity::*},
-    time::{DAY, Delta, End},
+    time::{DAY, Delta, End, RECONNECT},
     timeline::Timeline,
 };
 
@@ -45,6 +45,8 @@ pub(super) fn check(timeline: &Timeline<'_>, incidents: &[Incident], found: &mut
         .states()
         .flat_map(NodeState::links)
         .filter(|(node, link)| link.is_in_use && local.is_member(*node))
+        // A new link has too few answers for an average.
+        .filter(|(_, link)| Delta::millis(link.changed_ms_ago) > RECONNECT)
         // An average far below the maximum may come from a few answers that have waited for a
         // paused node.
         .filter_map(|(_, link)| link.rtt_us.filter(|rtt| *rtt >= link.rtt_max_us / 2))
