@@ -99,7 +99,9 @@ fn cause(timeline: &Timeline<'_>, groups: &[Group<'_>], span: &Span<'_>) -> Opti
             let has_surely_begun = row.at >= symptom.start + Delta::of(api::ALIVE_INTERVAL)
                 || End::At(row.at + SLACK) >= symptom.end;
             let may_be_later = symptom.is_vague && (symptom.from == row.node || !has_surely_begun);
-            if may_be_later || !symptom.covers(row.at, RECONNECT + timeline.timeout) {
+            // Nothing shows that it began while the witness was still running.
+            let is_later = span.is_cut_short && End::At(symptom.start) > span.end;
+            if may_be_later || is_later || !symptom.covers(row.at, RECONNECT + timeline.timeout) {
                 continue;
             }
             best = best.max(Some(Fit {
