@@ -12,7 +12,7 @@ use crate::{
     cause::{Cause, Class},
     symptom::Symptom,
     time::{Delta, End, RECONNECT, SLACK, Time},
-    timeline::{Row, Timeline, is_refused},
+    timeline::{Row, Timeline, heard, is_refused},
 };
 
 /// A time in which a node had no connection to a peer.
@@ -236,10 +236,20 @@ fn classify<'a>(
         return None;
     } else if is_port_closed {
         symptom.cause = Cause::PortClosed;
+    } else if loss.end.is_open() && is_heard(timeline, &loss) {
+        // The daemon will soon have a connection, or report why it has none.
+        return None;
     }
     // After a start or another fault, the nodes need this long to connect.
     let is_brief = timeline.lasted(symptom.start, symptom.end) <= RECONNECT + timeline.timeout;
     (symptom.event.is_some() || !is_brief).then_some(symptom)
+}
+
+/// Whether packets of the lost peer are arriving now.
+fn is_heard(timeline: &Timeline<'_>, loss: &Loss<'_>) -> bool {
+    let state = timeline.state(loss.node);
+    let ago = state.and_then(|state| heard(state, loss.peer));
+    ago.is_some_and(|ago| ago < timeline.timeout.min(RECONNECT) && timeline.now - ago > loss.start)
 }
 
 /// Since when the lost peer was certainly running, until the end of the loss: by its own events, or
@@ -251,16 +261,15 @@ fn running_since(
     known: &[Symptom<'_>],
 ) -> Option<Time> {
     let end = loss.end.at_most(timeline.now);
+    // If the two were never connected, only system clocks may say that both were running.
+    let unconfirmed = timeline.unconfirmed_before.filter(|_| loss.cause.is_none());
+    let earliest = unconfirmed.unwrap_or(Time::MIN);
     if timeline.logs.contains_key(&loss.peer) {
-        let mut since = recording_since(timeline, loss.peer, loss)?;
-        // If the two were never connected, only their system clocks may say that both were running.
-        if loss.cause.is_none() {
-            since = since.max(timeline.unconfirmed_before.unwrap_or(Time::MIN));
-        }
+        let since = recording_since(timeline, loss.peer, loss)?.max(earliest);
         return (since <= loss.seen || since < end - RECONNECT).then_some(since);
     }
     let connected_since = |&witness: &u32| {
-        let mut since = recording_since(timeline, witness, loss)?;
+        let mut since = recording_since(timeline, witness, loss)?.max(earliest);
         for other in losses {
             if other.node == witness && other.peer == loss.peer && other.start < end {
                 since = since.max(other.end.time()?);
