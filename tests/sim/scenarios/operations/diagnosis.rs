@@ -62,6 +62,12 @@ fn incidents_that_once_got_a_false_statement_get_none() {
         61_141_000_129,
         61_141_000_278,
         61_141_000_945,
+        66_503_800_542,
+        66_503_800_947,
+        66_600_000_220,
+        66_600_000_628,
+        66_600_002_626,
+        66_600_002_706,
     ];
     let found = play(seeds, &diagnose).false_statements;
     assert!(found.is_empty(), "{}", found.join("\n"));

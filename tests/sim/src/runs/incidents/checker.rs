@@ -128,6 +128,14 @@ impl Checker<'_> {
             .all(|state| is_frozen(state.node))
     }
 
+    /// Until its timeouts have run, a node that was frozen takes the past for the present.
+    fn has_just_thawed(&self) -> bool {
+        let mut faults = self.trial.plan.faults.iter();
+        faults.any(|fault| {
+            fault.kind == Kind::Freeze && (0..ERROR_MS).contains(&(self.trial.now - fault.end))
+        })
+    }
+
     fn has_whole_log(&self, node: u32) -> bool {
         let events = self.trial.hosts[node as usize - 1].history.len();
         self.facts
@@ -137,8 +145,10 @@ impl Checker<'_> {
     }
 
     fn period(&self, start: Option<i64>, end: Option<i64>) -> Option<Period> {
-        let is_exempt =
-            start.is_some_and(|start| self.is_unknowable(start) || self.has_lost_time());
+        let is_exempt = match start {
+            Some(start) => self.is_unknowable(start) || self.has_lost_time(),
+            None => self.has_lost_time() && self.has_just_thawed(),
+        };
         (!is_exempt).then(|| Period {
             start: start.map(|ms| self.time(ms)),
             end: end.map(|ms| self.time(ms)),
@@ -346,11 +356,22 @@ impl Checker<'_> {
             (Cause::Silent | Cause::PortClosed, _) => out && severs,
             (Cause::Disconnected | Cause::LinkDown, _) => (out || back) && severs,
             // Some packets must have come back.
-            (Cause::OneWay, _) => out && severs && !(back && fault.cuts()),
+            (Cause::OneWay, _) => {
+                out && severs && (!(back && fault.cuts()) || self.has_intact_link((to, from)))
+            }
             (Cause::PacketLoss, _) => severs && (out || back && !problem.is_one_way),
             (Cause::PathMtu, Kind::Mtu(_)) | (Cause::SelectiveLoss, _) => out || back,
             _ => false,
         }
+    }
+
+    /// Whether one link of a path is never cut.
+    fn has_intact_link(&self, path: (u32, u32)) -> bool {
+        let plan = &self.trial.plan;
+        (0..plan.links).any(|link| {
+            let mut cuts = plan.faults.iter().filter(|fault| fault.cuts());
+            !cuts.any(|fault| fault.is_on(path, link))
+        })
     }
 
     fn measure(&self, problem: &Problem, faults: &[&Fault]) -> Checked {
@@ -559,7 +580,11 @@ impl Checker<'_> {
             let has_ended = from_start
                 .iter()
                 .take(stretch + 1)
-                .any(|sample| sample.run != run);
+                .any(|sample| sample.run != run)
+                || self
+                    .samples(observer, start - TICK, start + 500)
+                    .iter()
+                    .any(|sample| sample.run.is_some() && sample.run != run);
             let is_one = self
                 .samples(observer, start + TICK, start + 500)
                 .iter()
