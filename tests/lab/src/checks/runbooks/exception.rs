@@ -83,7 +83,9 @@ impl History {
         // Force tells a new state directory nothing of what the absent nodes have decided.
         let is_forced = partition.theirs.expected < listed.total()
             && !partition.file.has(Feature::LastManStanding);
-        if !is_forced {
+        // Nor does the device, whose vote the absent nodes may have had before.
+        let has_rivals = partition.file.has_device() && listed.is_won_without(members);
+        if !is_forced && !has_rivals {
             self.informed.extend(members);
         }
         self.rules.push(listed);
