@@ -262,8 +262,10 @@ fn running_since(
 ) -> Option<Time> {
     let end = loss.end.at_most(timeline.now);
     // If the two were never connected, only system clocks may say that both were running.
-    let unconfirmed = timeline.unconfirmed_before.filter(|_| loss.cause.is_none());
-    let earliest = unconfirmed.unwrap_or(Time::MIN);
+    let earliest = match loss.cause {
+        None => timeline.unconfirmed_before.unwrap_or(Time::MIN),
+        Some(_) => Time::MIN,
+    };
     if timeline.logs.contains_key(&loss.peer) {
         let since = recording_since(timeline, loss.peer, loss)?.max(earliest);
         return (since <= loss.seen || since < end - RECONNECT).then_some(since);
