@@ -175,6 +175,8 @@ pub fn run(seed: Seed) {
     world.heal();
     world.arbiters.network.heal(Quality::default());
     (0..ArbiterMachines::COUNT).for_each(|arbiter| world.start_arbiter(arbiter));
+    // The last fault may be about to break the ring. A node that it evicts would miss the reload.
+    world.run_for(Duration::from_secs(2));
     world.run_until_quorate(&NAMES[..nodes], Duration::from_secs(120));
     world.run_until_operational();
     world.run_for(Duration::from_secs(1));
