@@ -34,7 +34,7 @@ tests! {
 }
 
 /// Seeds that once failed.
-const ONCE_FAILED: [&[u64]; 6] = [
+const ONCE_FAILED: [&[u64]; 7] = [
     // An added node founded a cluster.
     &[100_587],
     // An interrupted rotation made stored votes look foreign.
@@ -47,6 +47,9 @@ const ONCE_FAILED: [&[u64]; 6] = [
     &[400_878, 401_182, 7_001_211],
     // A reload ended quorum in favour of absent nodes, and the check did not allow it.
     &[263, 511],
+    // Half of the disks were lost around a power cut that ended last man standing, and the
+    // administrator did not force quorum.
+    &[67_673_400_598],
 ];
 
 fn case() -> Case {

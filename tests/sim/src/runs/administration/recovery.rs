@@ -17,7 +17,7 @@
 
 use std::time::Duration;
 
-use votes::Version;
+use votes::{Version, VoterSet};
 
 use super::{
     Change, Command, ForceBy,
@@ -259,8 +259,10 @@ impl Administrator {
             .filter(|machine| is_fenced(machine) || is_removed(machine))
             .chain(self.lost.iter().copied())
             .collect();
+        let lacks_half =
+            |disk: usize| self.has_half(disk, &gone) || self.has_listed_half(disk, &gone);
         (!self.lost.is_empty() || self.is_force_unstored)
-            && (0..MACHINES).any(|disk| !is_fenced(&disk) && self.has_half(disk, &gone))
+            && (0..MACHINES).any(|disk| !is_fenced(&disk) && lacks_half(disk))
             || (0..MACHINES).all(|disk| is_fenced(&disk) || self.number(disk).is_none())
     }
 
@@ -303,14 +305,19 @@ impl Administrator {
 
     /// Whether these machines have half of the votes of a voter set on a machine's disk.
     fn has_half(&self, disk: usize, machines: &[usize]) -> bool {
-        self.world.nodes()[disk].disk.voter_sets().any(|set| {
-            let set = set.adjusted();
-            let voters = set
-                .seats()
-                .iter()
-                .filter(|voter| machines.contains(&(voter.node as usize - 1)));
-            2 * voters.map(|voter| voter.votes).sum::<u32>() >= set.expected()
-        })
+        let mut sets = self.world.nodes()[disk].disk.voter_sets();
+        sets.any(|set| are_half_of(&set.adjusted(), machines))
+    }
+
+    /// The same by the listed votes, if that machine expects them again: a restart of all nodes
+    /// ends the votes of last man standing, as with corosync.
+    fn has_listed_half(&self, disk: usize, machines: &[usize]) -> bool {
+        let node = &self.world.nodes()[disk];
+        let Some(verdict) = node.executive.as_ref().and_then(|node| node.verdict()) else {
+            return false;
+        };
+        let mut sets = node.disk.voter_sets();
+        sets.any(|set| verdict.expected == set.expected() && are_half_of(set, machines))
     }
 
     /// The machines in the voter sets on a machine's disk.
@@ -329,6 +336,14 @@ impl Administrator {
             .map(|set| set.version)
             .max()
     }
+}
+
+fn are_half_of(set: &VoterSet, machines: &[usize]) -> bool {
+    let voters = set
+        .seats()
+        .iter()
+        .filter(|voter| machines.contains(&(voter.node as usize - 1)));
+    2 * voters.map(|voter| voter.votes).sum::<u32>() >= set.expected()
 }
 
 /// The time in which the cluster must come to rest. Config sync retries a file after a minute.
