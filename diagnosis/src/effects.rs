@@ -74,8 +74,13 @@ fn interruptions<'a>(timeline: &Timeline<'a>, groups: &[Group<'_>]) -> Vec<Span<
         let pause = groups.iter().flat_map(|group| &group.symptoms).find(|it| {
             it.cause == Cause::Paused && it.from == span.about && it.end.time().is_some_and(is_then)
         });
-        if let Some(pause) = pause {
-            span.row.at = span.row.at.min(pause.start + timeline.timeout);
+        // If it has had quorum again since, this is another loss.
+        let mut gains = timeline.rows_of(span.about, Kind::QuorumGained);
+        if let Some(pause) = pause
+            && let expiry = pause.start + timeline.timeout
+            && !gains.any(|gain| (expiry..span.row.at).contains(&gain.at))
+        {
+            span.row.at = span.row.at.min(expiry);
         }
         spans.push(span);
     }
