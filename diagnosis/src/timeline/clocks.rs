@@ -51,8 +51,8 @@ struct Estimate {
     restart: Option<Time>,
 }
 
-/// The members of a ring install it within this time.
-const SKEW: Delta = Delta::millis(300);
+/// The members of a ring install it within this time, even if its token has to be resent.
+const SKEW: Delta = Delta::seconds(1);
 
 /// System clocks agree if they differ by less.
 const AGREE: Delta = Delta::millis(1_500);
