@@ -59,8 +59,8 @@ pub struct Diagnosis {
     pub incidents: Vec<Incident>,
     /// The events of all nodes in one order, with corrected times.
     pub events: Vec<Event>,
-    /// No daemon was running just before this time, and no majority of clocks agrees on how long.
-    /// Earlier times rest on one node's clock.
+    /// Earlier times may rest on one node's clock: no daemon was running for a while, and no
+    /// majority of clocks agrees on how long.
     pub unconfirmed_before_ms: Option<i64>,
     /// Sentences about event logs that are missing, and clocks that were corrected.
     pub notes: Vec<String>,

@@ -146,7 +146,9 @@ fn bridge(runs: &mut [RunClock<'_>], unconfirmed_before: &mut Option<Time>) -> b
         return false;
     };
     if !support(best).is_some_and(|support| support.is_majority) {
-        *unconfirmed_before = best.restart.max(*unconfirmed_before);
+        // The other runs take their times from this one, and their nodes may have restarted later.
+        let last_restart = estimates.iter().filter_map(|it| it.restart).max();
+        *unconfirmed_before = last_restart.max(*unconfirmed_before);
     }
     runs[best.run].origin = Some(best.origin);
     true
