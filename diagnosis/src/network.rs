@@ -125,11 +125,23 @@ fn lower_mtu<'a>(timeline: &Timeline<'a>, span: &Span<'a>) -> Option<Symptom<'a>
         let mut links = peer.links.iter();
         links.any(|it| Some(it.link) == row.what.link() && is_clean(timeline, row.node, about, it))
     });
-    let is_confirmed = timeline.lasted(row.at, end) > MTU_RETRIED || end.is_open() && is_clean_now;
+    let has_stood = timeline.lasted(row.at, end) > MTU_RETRIED && !was_lossy(timeline, span);
+    let is_confirmed = has_stood || end.is_open() && is_clean_now;
     (mtu < before && is_confirmed).then(|| Symptom {
         measure: Some(Measure::Bytes(mtu)),
         ..Symptom::during(Cause::PathMtu, span)
     })
+}
+
+/// Whether the link of a span was losing packets at its start. A daemon does not repeat that report
+/// when it connects again.
+fn was_lossy(timeline: &Timeline<'_>, span: &Span<'_>) -> bool {
+    let Span { row, about, .. } = *span;
+    let report = timeline.logs[&row.node]
+        .iter()
+        .filter(|it| it.run == row.run && it.at <= row.at && it.what.link() == row.what.link())
+        .rfind(|it| it.is(Kind::Losses, about) || it.is(Kind::LossesOver, about));
+    report.is_some_and(|report| report.kind() == Kind::Losses)
 }
 
 /// Whether a link loses no packets, and has not since the last search for its MTU, which would have
