@@ -426,6 +426,8 @@ impl Link {
             return;
         };
         health.hear(local.now);
+        // A ping that a crash notice has overtaken must not look like the end of a long wait.
+        self.greeted = local.now;
         if self.prober.end_silence() {
             local.due = local.due.min(local.now);
         }
