@@ -344,8 +344,8 @@ fn date(freeze: UndatedFreeze, logs: &mut BTreeMap<u32, Vec<Row<'_>>>) -> Option
         let mut log = logs[&down.node].iter();
         let back = log.find(|row| row.is(EventKind::PeerUp, node) && row.at > down.at);
         // In a silence that is longer than the freeze, something else has happened too, perhaps
-        // first.
-        back.is_none_or(|up| up.at < end + SLACK * 3)
+        // first. A shorter one cannot contain it.
+        back.is_none_or(|up| (end - SLACK..end + SLACK * 3).contains(&up.at))
             && freeze.after < down.at
             && down.at < end + SLACK
             && End::At(end) < freeze.before + SLACK
