@@ -268,10 +268,13 @@ pub(crate) fn present<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
                 if !link.is_up && (is_stable || has_failed_alone) {
                     symptoms.push(on_link(Cause::LinkDown));
                 }
-                let figures = LinkFigures::of(link);
+                let mut figures = LinkFigures::of(link);
+                // The first answers of a connection may have waited for the end of a fault.
+                if !is_stable {
+                    figures.round_trip = None;
+                }
                 // An average far below the maximum comes from answers that have waited for a pause.
-                let is_late = is_stable
-                    && figures.round_trip >= Some(ROUND_TRIP_LONG)
+                let is_late = figures.round_trip >= Some(ROUND_TRIP_LONG)
                     && link.rtt_us >= Some(link.rtt_max_us / 2);
                 if link.is_up && (link.is_lossy || link.quality == Quality::Poor || is_late) {
                     symptoms.extend(figures.symptoms(timeline, on_link(Cause::Latency)));
