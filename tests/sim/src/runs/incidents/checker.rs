@@ -110,7 +110,15 @@ impl Checker<'_> {
             .diagnosis
             .unconfirmed_before_ms
             .is_some_and(|before| ms <= before);
-        is_marked && faults().any(|step| matches!(step.kind, Kind::ClockStep(_)) && was_off(step))
+        let steps: Vec<&Fault> = faults()
+            .filter(|step| matches!(step.kind, Kind::ClockStep(_)) && was_off(step))
+            .collect();
+        match steps[..] {
+            [] => false,
+            // Clocks that were set alike confirm each other, so there is nothing to mark.
+            [one, other] if one.kind == other.kind && one.nodes != other.nodes => true,
+            _ => is_marked,
+        }
     }
 
     /// Neither can a node that was frozen tell for how long, without the events of another one.
@@ -134,6 +142,16 @@ impl Checker<'_> {
         faults.any(|fault| {
             fault.kind == Kind::Freeze && (0..ERROR_MS).contains(&(self.trial.now - fault.end))
         })
+    }
+
+    /// The length of a pause that ends in this very tick. The node has not yet had a chance to see
+    /// what has changed meanwhile.
+    fn just_paused_ms(&self) -> i64 {
+        let node = self.facts.members.local.node;
+        let pause = self.trial.plan.faults.iter().find(|fault| {
+            fault.kind == Kind::Pause && fault.end == self.trial.now && fault.nodes.contains(&node)
+        });
+        pause.map_or(0, |pause| pause.end - pause.start)
     }
 
     fn has_whole_log(&self, node: u32) -> bool {
@@ -202,7 +220,7 @@ impl Checker<'_> {
             cause,
             Cause::PacketLoss | Cause::PathMtu | Cause::SlowMachine
         );
-        let lag = if is_measured { MEASURED_LAG_MS } else { LAG_MS };
+        let lag = self.just_paused_ms() + if is_measured { MEASURED_LAG_MS } else { LAG_MS };
         let early = match cause {
             Cause::Crashed | Cause::Rebooted => ALIVE_MS + TICK,
             Cause::PacketLoss => 5_000,
@@ -270,7 +288,7 @@ impl Checker<'_> {
         );
         let first = faults.iter().map(|fault| fault.start).min().unwrap_or(0);
         let last = faults.iter().map(|fault| fault.end).max().unwrap_or(0);
-        self.measure(problem, &faults)?;
+        self.measure(problem, &faults, start)?;
         let Some(period) = period else {
             return Ok(first);
         };
@@ -316,8 +334,8 @@ impl Checker<'_> {
     fn is_alone(&self, faults: &[&Fault]) -> bool {
         let is_same = |other: &Fault| {
             faults.iter().all(|fault| {
-                (&fault.kind, &fault.nodes, &fault.paths)
-                    == (&other.kind, &other.nodes, &other.paths)
+                (&fault.kind, &fault.nodes, &fault.paths, fault.link)
+                    == (&other.kind, &other.nodes, &other.paths, other.link)
             })
         };
         self.trial
@@ -374,7 +392,7 @@ impl Checker<'_> {
         })
     }
 
-    fn measure(&self, problem: &Problem, faults: &[&Fault]) -> Checked {
+    fn measure(&self, problem: &Problem, faults: &[&Fault], start: i64) -> Checked {
         let is_right = |fault: &&Fault| match (problem.measure, &fault.kind) {
             (Some(Measure::Milliseconds(ms)), Kind::Pause | Kind::Freeze) => {
                 (-600..=TICK).contains(&(ms - (fault.end - fault.start)))
@@ -382,7 +400,10 @@ impl Checker<'_> {
             (Some(Measure::Percent(percent)), Kind::Loss(per_mille)) => {
                 percent <= per_mille / 10 + 30
             }
-            (Some(Measure::Bytes(bytes)), Kind::Mtu(mtu)) => bytes <= (*mtu).max(576),
+            // A search in the middle of which the limit is lifted can end above it.
+            (Some(Measure::Bytes(bytes)), Kind::Mtu(mtu)) => {
+                bytes <= (*mtu).max(576) || faults.iter().all(|fault| fault.end <= start)
+            }
             _ => true,
         };
         ensure!(
@@ -417,7 +438,7 @@ impl Checker<'_> {
             !problem.nodes.is_empty() && problem.nodes.iter().all(|node| is_so(*node))
         };
         let device = |node, vote: Option<bool>| {
-            self.samples(node, start - DEVICE_TIMEOUT_MS - ERROR_MS, end)
+            self.samples(node, start - DEVICE_TIMEOUT_MS - ERROR_MS, end + TICK)
                 .iter()
                 .any(|sample| sample.device == vote)
         };
