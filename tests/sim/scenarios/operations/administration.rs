@@ -46,7 +46,7 @@ const ONCE_FAILED: [&[u64]; 7] = [
     // A node that restarted did not wait for the lease of a removed one.
     &[400_878, 401_182, 7_001_211],
     // A reload ended quorum in favour of absent nodes, and the check did not allow it.
-    &[263, 511],
+    &[263, 511, 68_872_200_332],
     // Half of the disks were lost around a power cut that ended last man standing, and the
     // administrator did not force quorum.
     &[67_673_400_598],

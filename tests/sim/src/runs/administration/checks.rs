@@ -99,8 +99,8 @@ impl Administrator {
     }
 
     /// Whether a file on a member of this machine's ring gives the majority to absent nodes, and
-    /// counts: a reload has just found it, or it lists nodes that are no voters. A command must not
-    /// put such a file to use.
+    /// counts: a reload has just found it, it completes an interrupted command, or it lists nodes
+    /// that are no voters. A command of this ring must not put such a file to use.
     fn may_give_way(&self, machine: usize) -> bool {
         let (members, voters) = (self.members(machine), self.voters(machine));
         let has_just_run = |name| {
@@ -110,7 +110,9 @@ impl Administrator {
         let counts = |file: ConfigFile| {
             let adds_nodes = file.listed().any(|node| !voters.contains(&node));
             let is_commanded = has_just_run("node add") || has_just_run("config set");
-            has_just_run("reload") || adds_nodes && !is_commanded
+            has_just_run("reload")
+                || self.is_from_interrupted_command(machine, file)
+                || adds_nodes && !is_commanded
         };
         let files = members
             .iter()
@@ -118,6 +120,18 @@ impl Administrator {
         files
             .flatten()
             .any(|file| file.is_won_without(&members) && counts(file))
+    }
+
+    /// Whether a command has brought this file to absent nodes, and this machine has yet to use it.
+    /// The daemons then reload by themselves.
+    fn is_from_interrupted_command(&self, machine: usize, file: ConfigFile) -> bool {
+        let members = self.members(machine);
+        let mut absent = file.listed().filter(|other| !members.contains(other));
+        !self.made[usize::from(file.serial)].is_by_hand
+            && self
+                .running(machine)
+                .is_some_and(|used| used.version < file.version)
+            && absent.any(|other| self.file(other) == Some(file))
     }
 
     /// A file that was edited on one machine reaches no other, unless that one has had quorum
