@@ -247,7 +247,7 @@ impl Checker<'_> {
     }
 
     fn device_server(&self) -> Option<DeviceServer> {
-        let net = self.net?;
+        let net = self.net.filter(|net| net.has("host"))?;
         let values = ["host", "port", "algorithm"].map(|key| net.text(key).value);
         Some(DeviceServer {
             id: fnv::FnvBuildHasher::default().hash_one(values),

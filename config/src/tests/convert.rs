@@ -63,6 +63,24 @@ fn changes(text: &str) -> Vec<Change> {
 }
 
 #[test]
+fn leaving_out_an_empty_section_changes_no_setting() {
+    for device in [
+        "",
+        "net {\n}\n",
+        "model: net\nvotes: 1\nnet {\n}\nheuristics {\n}\n",
+    ] {
+        let text = format!(
+            "{CONF_NODES}totem {{\nsecauth: on\n}}\nlogging {{\n}}\nsystem {{\n}}\n\
+             quorum {{\nprovider: corosync_votequorum\ndevice {{\n{device}}}\n}}\n"
+        );
+        let before = as_conf(&text).unwrap_or_else(|problems| panic!("{problems}"));
+        let converted = convert(&text, "c").unwrap_or_else(|problems| panic!("{problems}"));
+        let after = parse(&converted.text).unwrap_or_else(|problems| panic!("{problems}"));
+        assert_same(&before, &after);
+    }
+}
+
+#[test]
 fn a_converted_file_has_the_same_settings() {
     let text = format!("{CONF_NODES}{FULL}");
     let before = as_conf(&text).unwrap_or_else(|problems| panic!("{problems}"));
