@@ -247,8 +247,10 @@ impl Checker<'_> {
     }
 
     fn device_server(&self) -> Option<DeviceServer> {
-        let net = self.net.filter(|net| net.has("host"))?;
-        let values = ["host", "port", "algorithm"].map(|key| net.text(key).value);
+        const KEYS: [&str; 3] = ["host", "port", "algorithm"];
+        // An empty section means the same as none.
+        let net = self.net.filter(|net| KEYS.iter().any(|key| net.has(key)))?;
+        let values = KEYS.map(|key| net.text(key).value);
         Some(DeviceServer {
             id: fnv::FnvBuildHasher::default().hash_one(values),
             needs_half: net.text("algorithm").value != "lms",
