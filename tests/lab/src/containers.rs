@@ -412,6 +412,33 @@ impl Containers {
         (1..).take(self.machines.len()).collect()
     }
 
+    /// Saves the logs of all machines in the target directory, under the test's name and `suffix`.
+    pub fn keep_logs(&self, suffix: &str) {
+        let directory = sandbox::target_dir().join("system-logs");
+        drop(fs::create_dir_all(&directory));
+        let test = sandbox::running_test();
+        for number in self.numbers() {
+            let logs = shell(LOGS, &self.directory)
+                .arg(number.to_string())
+                .output();
+            let kept = directory.join(format!("{test}{suffix}.node{number}.log"));
+            drop(logs.and_then(|logs| fs::write(&kept, logs.stdout)));
+            eprintln!("-- node {number}: its log is in {}", kept.display());
+        }
+    }
+
+    /// Stops all processes of a machine, or lets them continue. Its clocks keep running.
+    pub(crate) fn set_frozen(&self, number: NodeNumber, is_frozen: bool) {
+        let name = self.directory.file_name().unwrap_or_default().display();
+        // Not the whole group: systemd-nspawn has to notice if the machine loses power meanwhile.
+        let write = |root: &&str| {
+            let path = format!("{root}/{name}.{number}/payload/cgroup.freeze");
+            fs::write(path, if is_frozen { "1" } else { "0" }).is_ok()
+        };
+        let is_done = CGROUP_ROOTS.iter().any(write);
+        assert!(is_done || !is_frozen, "cannot freeze node{number}");
+    }
+
     /// The console output of a container.
     fn log(&self, number: NodeNumber) -> PathBuf {
         self.directory.join(format!("{number}.log"))
@@ -421,16 +448,7 @@ impl Containers {
 impl Drop for Containers {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let kept = sandbox::target_dir().join("system-logs");
-            drop(fs::create_dir_all(&kept));
-            for number in self.numbers() {
-                let logs = shell(LOGS, &self.directory)
-                    .arg(number.to_string())
-                    .output();
-                let kept = kept.join(format!("{}.node{number}.log", sandbox::running_test()));
-                drop(logs.and_then(|logs| fs::write(&kept, logs.stdout)));
-                eprintln!("-- node {number}: its log is in {}", kept.display());
-            }
+            self.keep_logs("");
         }
         self.machines.clear();
         drop(shell(REMOVE, &self.directory).args(CGROUP_ROOTS).output());

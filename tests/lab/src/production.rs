@@ -13,6 +13,7 @@
 mod disk;
 mod fault;
 mod setup;
+mod transient;
 
 use std::{
     collections::BTreeSet,
@@ -26,7 +27,8 @@ use self::{disk::SharedDisk, setup::SbdDisk};
 pub use self::{
     disk::Writer,
     fault::Fault,
-    setup::{CONFINE_SBD, Fencing, Setup, Topology},
+    setup::{CONFINE_SBD, Fencing, Origin, Setup, Topology},
+    transient::{FaultCost, TransientFault, TransientKind},
 };
 use crate::{NodeNumber, containers::Containers};
 
@@ -50,7 +52,8 @@ pub struct Testbed {
     pub machines: Containers,
     /// The members of the cluster. A test that adds or removes one changes this.
     pub nodes: Vec<NodeNumber>,
-    setup: Setup,
+    /// What it was started with.
+    pub setup: Setup,
     disk: SharedDisk,
     /// One of these nodes may be fenced or reset, because of the present fault.
     suspects: Vec<NodeNumber>,
@@ -130,10 +133,7 @@ impl Testbed {
     pub fn fail_over(&mut self, fault: Fault) -> Result<Option<Failover>, Violation> {
         if fault.is_symmetric(self.setup.topology) && self.writer().node == 1 {
             // Node 1 is preferred, and two writers are possible only if the loser has the resource.
-            self.machines
-                .run(2, "attrd_updater --name master-db --update 1000");
-            self.wait("node2 writes", |testbed| testbed.writer().node == 2)?;
-            self.await_health()?;
+            self.move_writer(2)?;
         }
         self.fail(self.writer().node, fault)
     }
@@ -281,6 +281,13 @@ impl Testbed {
             }
             thread::sleep(POLL_INTERVAL);
         }
+    }
+
+    fn move_writer(&mut self, node: NodeNumber) -> Result<(), Violation> {
+        self.machines
+            .run(node, "attrd_updater --name master-db --update 1000");
+        self.wait("the resource has moved", |it| it.writer().node == node)?;
+        self.await_health()
     }
 
     /// Serves the fence agents, notices resets, and checks the first two invariants.

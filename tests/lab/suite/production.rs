@@ -16,9 +16,11 @@ mod doctor;
 mod faults;
 mod maintenance;
 mod soak;
+mod transient;
 
 pub(crate) fn tests() -> Vec<Test> {
     [
+        transient::tests(),
         faults::tests(),
         maintenance::tests(),
         changes::tests(),

@@ -3,6 +3,7 @@
     <crm_config>
       <cluster_property_set id="cib-bootstrap-options">
         <!-- option -->
+        <!-- reaction -->
       </cluster_property_set>
     </crm_config>
     <nodes/>
@@ -17,6 +18,7 @@
           </operations>
         </primitive>
       </clone>
+      <!-- dependent -->
     </resources>
     <constraints/>
   </configuration>

@@ -22,6 +22,20 @@ pub struct Setup {
     pub links: LinkNumber,
     /// Whether there is a machine beside the nodes even if the topology needs none.
     pub has_spare: bool,
+    /// Where the configuration comes from.
+    pub origin: Origin,
+    /// Whether a second resource depends on the writer. A [`TransientFault`](super::TransientFault)
+    /// makes its stop slow, and the writer is demoted only after that.
+    pub has_dependent: bool,
+}
+
+/// Where the configuration of a cluster comes from.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Origin {
+    /// The file that pcs writes for corosync, and Pacemaker's defaults.
+    Migrated,
+    /// `corosyncctl init`, and the properties of `docs/guide/pacemaker.md`.
+    Guide,
 }
 
 /// How a failed node is stopped.
@@ -60,6 +74,8 @@ impl Setup {
             agent_seconds: 1,
             links: 1,
             has_spare: false,
+            origin: Origin::Migrated,
+            has_dependent: false,
         }
     }
 
@@ -88,15 +104,19 @@ impl Setup {
     pub(super) fn install(self, machines: &mut Containers) {
         let all = machines.numbers();
         let nodes = self.nodes();
-        fs::write(machines.shared().join("writer"), include_str!("writer")).expect("write a file");
-        fs::write(
-            machines.shared().join("fence_switch"),
-            include_str!("fence_switch"),
-        )
-        .expect("write a file");
+        for (name, text) in [
+            ("writer", include_str!("writer")),
+            ("slow_stop", include_str!("slow_stop")),
+            ("stop-seconds", "0"),
+            ("fence_switch", include_str!("fence_switch")),
+        ] {
+            fs::write(machines.shared().join(name), text).expect("write a file");
+        }
         machines.power_on(&all);
         machines.run_on(&all, INSTALL);
-        if self.flavour == Flavour::Ours {
+        if self.origin == Origin::Guide {
+            self.create_cluster(machines);
+        } else if self.flavour == Flavour::Ours {
             machines.run_on(&all, "corosync-select corosync-rs");
         }
         match self.topology {
@@ -135,6 +155,16 @@ impl Setup {
         );
         if self.topology == Topology::Qdevice {
             machines.run_on(&nodes, "systemctl start corosync-qdevice");
+        }
+    }
+
+    fn create_cluster(self, machines: &Containers) {
+        let nodes = self.nodes();
+        machines.run_on(&nodes, "cd /etc/corosync && rm corosync.conf authkey");
+        machines.run(1, &format!("corosyncctl init shop {}", Network::address(1)));
+        for node in &nodes[1..] {
+            let add = format!("corosyncctl node add node{node} | ssh node{node} corosync-rs join");
+            machines.run(1, &add);
         }
     }
 
@@ -186,7 +216,15 @@ impl Setup {
                    </primitive>"#
             )
         };
-        let cib = include_str!("cib.xml");
+        let mut cib = include_str!("cib.xml").to_owned();
+        if self.origin == Origin::Guide {
+            cib = cib.replace("<!-- reaction -->", &pair("fence-reaction", "panic"));
+        }
+        if self.has_dependent {
+            cib = cib
+                .replace("<!-- dependent -->", DEPENDENT)
+                .replace("<constraints/>", DEPENDENCY);
+        }
         match self.fencing {
             Fencing::DisklessSbd => {
                 cib.replace("<!-- option -->", &pair("stonith-watchdog-timeout", "10"))
@@ -215,6 +253,9 @@ impl fmt::Display for Setup {
             "{}, {:?}, {:?}",
             self.flavour, self.fencing, self.topology
         )?;
+        if self.origin == Origin::Guide {
+            f.write_str(", as in the guide")?;
+        }
         if !self.totem.is_empty() {
             write!(f, ", {}", self.totem)?;
         }
@@ -247,8 +288,21 @@ impl SbdDisk {
 /// checks.
 pub(super) const RESET_MAX: Duration = Duration::from_secs(11);
 
+const DEPENDENT: &str = r#"
+    <primitive id="dependent" class="ocf" provider="lab" type="slow_stop">
+      <operations><op id="dependent-stop" name="stop" interval="0" timeout="60s"/></operations>
+    </primitive>"#;
+
+const DEPENDENCY: &str = r#"
+    <constraints>
+      <rsc_order id="after-db" first="db-clone" first-action="promote" then="dependent" then-action="start"/>
+      <rsc_colocation id="with-db" rsc="dependent" with-rsc="db-clone" with-rsc-role="Promoted" score="INFINITY"/>
+    </constraints>"#;
+
+/// With `fence-reaction=panic`, Pacemaker would reset the host if it could reach its sysrq.
 const INSTALL: &str = "
-    install -D /shared/writer /usr/lib/ocf/resource.d/lab/writer && install /shared/fence_switch /usr/sbin/ &&
+    [ ! -w /proc/sysrq-trigger ] &&
+    install -D -t /usr/lib/ocf/resource.d/lab /shared/writer /shared/slow_stop && install /shared/fence_switch /usr/sbin/ &&
     dpkg --install /opt/ours.deb
 ";
 

@@ -10,12 +10,14 @@ use std::{
 
 use lab::{
     NodeNumber,
-    production::{Fault, Fencing, Setup, Testbed, Topology, Violation},
+    production::{
+        Fault, Fencing, Setup, Testbed, Topology, TransientFault, TransientKind, Violation,
+    },
     sandbox::Test,
     system_tests,
 };
 
-use super::{MACHINES, on_testbed};
+use super::{MACHINES, on_testbed, transient};
 
 pub(super) fn tests() -> Vec<Test> {
     if number("SOAK_MINUTES").is_none() {
@@ -42,8 +44,11 @@ fn sbd_with_a_disk_outlasts_random_rounds() {
 
 #[derive(Clone, Copy, Debug)]
 enum Round {
-    /// Its node is fenced. All other rounds must leave the nodes and the resource alone.
+    /// Its node is fenced.
     Failure(Fault),
+    /// Of a random length.
+    Transient(TransientKind),
+    /// This and the following rounds must cost no node.
     LinkLoss,
     PacketLoss,
     Command(&'static str),
@@ -51,7 +56,8 @@ enum Round {
 
 const COMMANDS: [&str; 5] = [
     "corosyncctl key rotate",
-    "corosyncctl config set totem.token $(shuf -n 1 -i 3000-4000)",
+    // The other rounds get the default again.
+    "corosyncctl config set totem.token 4000 && corosyncctl config set totem.token 3000",
     "daemon=$(pidof -s corosync); kill -STOP $daemon; sleep 2; kill -CONT $daemon",
     "dpkg --install /opt/ours.deb && corosyncctl restart --rolling",
     "corosyncctl takeover --back && corosyncctl takeover",
@@ -64,6 +70,7 @@ fn soak(fencing: Fencing) {
     on_testbed(
         Setup {
             links: 2,
+            has_dependent: true,
             ..Setup::new(fencing, Topology::ThreeNodes)
         },
         |testbed| {
@@ -80,6 +87,7 @@ fn soak(fencing: Fencing) {
                             .into_iter()
                             .map(Round::Failure),
                     );
+                    deck.extend(TransientKind::ALL.map(Round::Transient));
                     random.shuffle(&mut deck);
                 }
                 let round = deck.pop().expect("it was filled");
@@ -114,6 +122,20 @@ fn play(
             let result = testbed.fail(node, fault);
             change.wait().expect("wait for a child");
             return result.map(drop);
+        }
+        Round::Transient(kind) => {
+            let fault = TransientFault {
+                kind,
+                length: Duration::from_millis(random.u64(500..20_000)),
+                is_on_dc: random.bool(),
+            };
+            let cost = fault.measure(testbed)?;
+            println!("{fault}: {cost:?}");
+            assert!(
+                cost <= transient::cost_max(testbed.setup, fault),
+                "{fault}: {cost:?}"
+            );
+            return Ok(());
         }
         Round::LinkLoss => testbed.machines.network().lose_on(random.u8(..2), 100),
         Round::PacketLoss => testbed.machines.network().lose(random.u8(1..=10)),
