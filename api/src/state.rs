@@ -124,7 +124,8 @@ pub struct Ring {
     pub token_timeout_ms: u64,
     /// The silence after which a peer is down.
     pub peer_timeout_ms: u64,
-    /// `totem.failure_detection` is `compatible`.
+    /// `totem.failure_detection` is `compatible` or `patient`: `peer_timeout` alone decides when a
+    /// node is evicted.
     pub is_compatible: bool,
     /// When the token last arrived.
     pub token_ms_ago: Option<u64>,

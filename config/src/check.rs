@@ -67,8 +67,11 @@ pub(crate) fn check(
     let timers = Timers::check(document, report);
     let max_messages = max_messages(&totem, report);
     let nodes = document.repeated("nodelist.node").len();
-    let token_there = effective_token(&totem, FailureDetection::Compatible, nodes);
-    let interfaces = Interfaces::read(document, token_there.duration(), report);
+    let ping_base = match timers.detection {
+        FailureDetection::Patient => timers.token,
+        _ => effective_token(&totem, FailureDetection::Compatible, nodes).duration(),
+    };
+    let interfaces = Interfaces::read(document, ping_base, report);
     let cluster = nodelist::check(document, &interfaces, host, report);
     let is_local = cluster.as_ref().is_some_and(is_local);
     let protection = protection(&totem, is_local, directory, host, report);
@@ -217,7 +220,7 @@ impl Timers {
             let message = format!("{}, but must be less than {consensus}", join.statement());
             complain(&join, &consensus, &message, report);
         }
-        let base = totem.integer("token");
+        let base = totem.integer_for("token", detection);
         let heartbeat = totem.integer("heartbeat");
         let (silence, how) = match detection {
             // Without `token_coefficient`: the detection of a lost peer does not depend on the size
@@ -226,7 +229,7 @@ impl Timers {
             // corosync counts from the last visit of the token, which may be a hold time before the
             // node fell silent. So only this much is certain there. Here, the time counts from the
             // end of a hold.
-            FailureDetection::Compatible => (
+            FailureDetection::Compatible | FailureDetection::Patient => (
                 (token.value + consensus_there)
                     .saturating_sub(hold_there + hold.value / 2)
                     .max(token.value),
@@ -310,10 +313,7 @@ fn default(section: &Found, name: &'static str) -> Setting<u64> {
 
 /// The token timeout in use: `token` plus `token_coefficient` for each node above two.
 fn effective_token(totem: &Found, detection: FailureDetection, nodes: usize) -> Setting<u64> {
-    let [token, coefficient] = TOKEN_KEYS.map(|name| match detection {
-        FailureDetection::Fast => totem.integer(name),
-        FailureDetection::Compatible => totem.integer_as_in_corosync(name),
-    });
+    let [token, coefficient] = TOKEN_KEYS.map(|name| totem.integer_for(name, detection));
     let above_two = u64::try_from(nodes.min(nodelist::NODES_MAX))
         .unwrap_or(0)
         .saturating_sub(2);
@@ -468,7 +468,7 @@ fn with_key(
 const HOLD_MAX_MS: u64 = 180;
 
 /// The keys whose defaults depend on `failure_detection`.
-pub(crate) const TOKEN_KEYS: [&str; 2] = ["token", "token_coefficient"];
+const TOKEN_KEYS: [&str; 2] = ["token", "token_coefficient"];
 
 /// The keys that decide how packets are protected.
 const PROTECTION: [&str; 3] = ["crypto_cipher", "crypto_hash", "keyfile"];

@@ -8,7 +8,6 @@ use std::{collections::BTreeMap, fmt, fmt::Write, path::Path};
 use protocol::links::FailureDetection;
 
 use crate::{
-    check,
     diagnostic::{Diagnostics, Location, Report, quoted},
     keys::{self, Key, Kind, Section, Shape, Support},
     parser::{
@@ -117,7 +116,7 @@ pub fn convert(text: &str, file_name: &str) -> Result<Conversion, Diagnostics> {
         .key(DETECTION)
         .filter(|key| !totem.has(key.name))
     {
-        // Otherwise the conversion would make the cluster evict nodes sooner.
+        // Otherwise the conversion would change when the cluster evicts a node.
         let location = document.start.clone();
         let text = FailureDetection::Compatible.name().to_owned();
         changes.push(Change {
@@ -243,20 +242,18 @@ struct OtherDefault {
 }
 
 fn other_defaults(document: &Document) -> Vec<OtherDefault> {
-    let is_compatible = document.detection() == FailureDetection::Compatible;
     let mut defaults = Vec::new();
     for section in keys::ROOT.all() {
         for key in section.keys {
-            let follows_corosync = is_compatible && check::TOKEN_KEYS.contains(&key.name);
             if let Some(theirs) = key.elsewhere
                 && section.shape == Shape::Once
-                && !follows_corosync
+                && key.default_for(document.detection()) != theirs
                 && !document.once(section.path).has(key.name)
             {
                 defaults.push(OtherDefault {
                     key: keys::full_name(section.path, key.name),
                     theirs,
-                    ours: key.example(),
+                    ours: key.default_for(document.detection()),
                 });
             }
         }

@@ -207,7 +207,7 @@ ring0_addr = "10.0.0.2"
     fn the_same_file_changes_nothing() {
         assert_eq!(reload(|text| text), Ok(vec![]));
         assert_eq!(
-            totem("token = 1000"),
+            totem("token = 4000"),
             Ok(vec![]),
             "the default, written out"
         );
@@ -225,7 +225,7 @@ ring0_addr = "10.0.0.2"
                 "{key}: {lines:?}"
             );
         }
-        assert_eq!(lines[0], "totem.token changes from 1000 ms to 2000 ms");
+        assert_eq!(lines[0], "totem.token changes from 4000 ms to 2000 ms");
         assert_eq!(lines.len(), expected.len());
     }
 
@@ -235,7 +235,7 @@ ring0_addr = "10.0.0.2"
         let lines = reload(|text| text + third).expect("a node more");
         // Three nodes have a longer token timeout than two.
         assert!(
-            lines.contains(&"totem.token changes from 1000 ms to 1125 ms".to_owned()),
+            lines.contains(&"totem.token changes from 4000 ms to 4020 ms".to_owned()),
             "{lines:?}"
         );
         let came = "nodelist.node changes from nothing to node 3 \"10.0.0.3\" at 10.0.0.3:5405 with votes 1";
@@ -413,7 +413,7 @@ ring0_addr = "10.0.0.2"
             super::reload(&good(BASE), with_totem(lines)).expect("no node is cut off");
         assert_eq!(
             delta.lines()[0],
-            "totem.token changes from 1000 ms to 2000 ms"
+            "totem.token changes from 4000 ms to 2000 ms"
         );
         assert_eq!(
             delta.at_restart(),

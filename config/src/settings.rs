@@ -86,7 +86,8 @@ impl Config {
             _ => String::new(),
         };
         let other = match links.detection {
-            FailureDetection::Fast => "\"compatible\" waits as long as corosync",
+            FailureDetection::Fast => "\"patient\" rides out faults of several seconds",
+            FailureDetection::Patient => "\"fast\" waits only for totem.token, 1 s by default",
             FailureDetection::Compatible => {
                 "as with corosync; \"fast\" waits only for totem.token, 1 s by default"
             }

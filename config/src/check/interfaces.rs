@@ -2,7 +2,7 @@
 
 use std::{array, collections::BTreeMap, time::Duration};
 
-use protocol::links::{FailureDetection, LinkId, LinkMode, LinkPing, LinkSettings};
+use protocol::links::{LinkId, LinkMode, LinkPing, LinkSettings};
 
 use crate::{
     diagnostic::{Location, Report},
@@ -29,11 +29,11 @@ impl Interfaces {
         let first = document.once("totem").integer("mcastport").value;
         let usual = LinkPing::for_token(token);
         // With fast detection, the peer timeout is short enough, and costs no further pings.
-        let is_compatible = document.detection() == FailureDetection::Compatible;
+        let pings_as_corosync = !document.detection().is_fast();
         let mut interfaces = Self {
             ports: array::from_fn(|link| u16::try_from(first + link as u64).unwrap_or(u16::MAX)),
             priorities: [LinkSettings::PRIORITY_DEFAULT; LinkId::COUNT],
-            pings: [is_compatible.then_some(usual); LinkId::COUNT],
+            pings: [pings_as_corosync.then_some(usual); LinkId::COUNT],
             locations: BTreeMap::new(),
         };
         for section in document.repeated("totem.interface") {

@@ -27,6 +27,7 @@ pub(super) const fn key(name: &'static str, kind: Kind) -> Key {
             _ => MapType::Text,
         },
         elsewhere: None,
+        when_fast: None,
         support: Support::Now,
         reload: Reloadable::AtRestart,
         changed_by: match kind {

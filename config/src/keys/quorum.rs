@@ -174,10 +174,7 @@ static DEVICE: Section = Section {
         /// If corosync-qdevice(8) does not report within this time, the vote of the device does not
         /// count. With two nodes, failover takes at least 1.2 times as long, plus 1 s.
         milliseconds("timeout", 1, 3_600_000)
-            .derived(
-                "3000, or 10000 if totem.failure_detection is compatible",
-                "3000"
-            )
+            .derived("10000, or 3000 if totem.failure_detection is fast", "10000")
             .reloads()
             .in_use(|it| it.qdevice()?.timeout.to_value()),
         /// How long the nodes wait for a decision of the device after a change of membership.

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use api::SettingValue;
 
+use protocol::links::FailureDetection;
+
 use super::in_use::{Common, ConfigField, Getter, InUse};
 use crate::settings::{Config, ExecutiveConfig};
 
@@ -121,6 +123,8 @@ pub struct Key {
     pub map_type: MapType,
     /// corosync's default, if it differs from the default here. Written as in `corosync.conf`.
     pub elsewhere: Option<&'static str>,
+    /// The default if `totem.failure_detection` is `fast`, where that is another one.
+    pub(super) when_fast: Option<&'static str>,
     /// Whether it has an effect.
     pub support: Support,
     /// Whether a reload can change it.
@@ -169,6 +173,21 @@ impl Key {
     pub(super) const fn theirs(mut self, elsewhere: &'static str) -> Self {
         self.elsewhere = Some(elsewhere);
         self
+    }
+
+    pub(super) const fn if_fast(mut self, default: &'static str) -> Self {
+        self.when_fast = Some(default);
+        self
+    }
+
+    /// The default of a key that has a fixed one, with this `totem.failure_detection`.
+    pub(crate) fn default_for(&self, detection: FailureDetection) -> &'static str {
+        let other = match detection {
+            FailureDetection::Fast => self.when_fast,
+            FailureDetection::Compatible if self.when_fast.is_some() => self.elsewhere,
+            FailureDetection::Compatible | FailureDetection::Patient => None,
+        };
+        other.unwrap_or(self.example())
     }
 
     pub(super) const fn ours(mut self) -> Self {

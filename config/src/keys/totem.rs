@@ -27,32 +27,36 @@ pub(super) static TOTEM: Section = Section {
             .absent("the cluster has no name", "\"example\"")
             .never_reloads(STOP_ALL)
             .common(|it| it.links.cluster_name.to_value()),
-        /// How long a silent or paused node stays a member. "fast": for token, and a node with
-        /// heavy packet loss is evicted within seconds. "compatible": as long as with corosync,
-        /// which is about token plus consensus, and token and token_coefficient have corosync's
-        /// defaults. A corosync.conf has the default "compatible". A daemon that crashes or stops
-        /// is noticed at once with either value. corosync -t prints the resulting time.
-        choice("failure_detection", &["fast", "compatible"])
-            .or("\"fast\"")
+        /// How long a silent or paused node stays a member. "patient": for about token plus
+        /// consensus, which by default is 8 s with three nodes and 10 s with 64. "compatible": the
+        /// same with corosync's defaults for token and token_coefficient, so the time grows by 1.3 s
+        /// for each node. That is the default in a corosync.conf. "fast": for token, by default 1 s,
+        /// and a node with heavy packet loss is evicted within seconds; do not use it with diskless
+        /// sbd. corosync -t prints the resulting time.
+        choice("failure_detection", &["patient", "compatible", "fast"])
+            .or("\"patient\"")
             .ours()
             .reloads()
             .common(|it| it.links.detection.name().to_value()),
         /// Token timeout. If the token does not arrive within this time, a node declares the ring
         /// lost and forms a new one. For each node above two, token_coefficient is added. A longer
         /// timeout tolerates CPU load, pauses and network latency; a shorter one gives faster
-        /// failover. With failure_detection "compatible", the default is 3000 ms, and the ring is
-        /// kept for peer_timeout.
+        /// failover. Unless failure_detection is "fast", the ring is kept for peer_timeout. The
+        /// default is 3000 ms with "compatible", and 1000 ms with "fast".
         milliseconds("token", 30, 600_000)
-            .or("1000")
+            .or("4000")
+            .if_fast("1000")
             .theirs("3000")
             .reloads()
             .any_number()
             .common(|it| it.ring.token_timeout.to_value())
             .in_runtime_map(),
         /// This value is added to token for each node above two. With 0, token is the same for all
-        /// cluster sizes. With failure_detection "compatible", the default is 650 ms.
+        /// cluster sizes. The default is 650 ms with failure_detection "compatible", and 125 ms
+        /// with "fast".
         milliseconds("token_coefficient", 0, 60_000)
-            .or("125")
+            .or("20")
+            .if_fast("125")
             .theirs("650")
             .common_indirectly()
             .reloads()
@@ -62,7 +66,7 @@ pub(super) static TOTEM: Section = Section {
         milliseconds("token_retransmit", 2, 600_000)
             .derived(
                 "token (including token_coefficient) / (token_retransmits_before_loss_const + 0.2)",
-                "267"
+                "957"
             )
             .reloads()
             .any_number()
@@ -100,7 +104,7 @@ pub(super) static TOTEM: Section = Section {
         /// How long nodes that form a new ring wait for nodes that do not respond. After that, they
         /// form the ring without them. At least 1.2 * token; a lower value is raised.
         milliseconds("consensus", 30, 720_000)
-            .derived("1.2 * token (including token_coefficient)", "1350")
+            .derived("1.2 * token (including token_coefficient)", "4824")
             .reloads()
             .any_number()
             .common(|it| it.ring.consensus.to_value())
@@ -217,13 +221,12 @@ pub(super) static TOTEM: Section = Section {
         .reloads()
         .common(|it| it.links.heartbeat.to_value()),
         /// If nothing is received from a node for this long, the node counts as unreachable. With
-        /// failure_detection "compatible", the default is token plus consensus, less the time for
-        /// which an idle token is held. Must be at least 3 * heartbeat, so that the loss of two
-        /// heartbeats has no effect.
+        /// failure_detection "fast", the default is token, without token_coefficient. Must be at
+        /// least 3 * heartbeat, so that the loss of two heartbeats has no effect.
         milliseconds("peer_timeout", 30, 600_000)
             .derived(
-                "token (without token_coefficient), at least 3 * heartbeat",
-                "1000"
+                "token + consensus, less the time for which an idle token is held",
+                "7989"
             )
             .ours()
             .reloads()

@@ -133,15 +133,13 @@ impl Document {
     /// otherwise.
     pub(crate) fn detection(&self) -> FailureDetection {
         let given = self.once("totem").text("failure_detection");
-        let is_compatible = if given.is_given() {
-            given.value == FailureDetection::Compatible.name()
-        } else {
-            self.dialect == Dialect::Conf
-        };
-        if is_compatible {
-            FailureDetection::Compatible
-        } else {
-            FailureDetection::Fast
+        if !given.is_given() && self.dialect == Dialect::Conf {
+            return FailureDetection::Compatible;
+        }
+        match given.value.as_str() {
+            "fast" => FailureDetection::Fast,
+            "compatible" => FailureDetection::Compatible,
+            _ => FailureDetection::Patient,
         }
     }
 

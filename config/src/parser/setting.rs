@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
+use protocol::links::FailureDetection;
+
 use super::scalar::{Account, Value};
 use crate::{
     diagnostic::{Location, Report},
@@ -201,13 +203,16 @@ impl Found {
         setting
     }
 
-    /// The same, with corosync's default.
-    pub(crate) fn integer_as_in_corosync(&self, name: &'static str) -> Setting<u64> {
+    /// The same for a key whose default depends on `totem.failure_detection`.
+    pub(crate) fn integer_for(
+        &self,
+        name: &'static str,
+        detection: FailureDetection,
+    ) -> Setting<u64> {
         let mut setting = self.integer(name);
-        if !self.has(name)
-            && let Some(theirs) = self.key(name).elsewhere
-        {
-            setting.value = theirs.parse().expect("the default of an integer key");
+        if !self.has(name) {
+            let default = self.key(name).default_for(detection);
+            setting.value = default.parse().expect("the default of an integer key");
         }
         setting
     }

@@ -517,7 +517,7 @@ fn a_silent_node_stays_as_long_as_with_corosync() {
     .expect("good");
     assert_eq!(
         super::executive(&fast).ring_in_use(),
-        super::executive(&good("")).ring_in_use()
+        super::executive(&good("[totem]\nfailure_detection = \"fast\"\n")).ring_in_use()
     );
     assert_eq!(fast.executive.links.peer_timeout, Duration::from_secs(1));
 }

@@ -15,7 +15,7 @@ fn everything_is_reported_at_once_sorted_by_location() {
         found,
         [
             "c:10:1: unknown key `tokn`; did you mean `token`?",
-            "c:11:13: note: consensus is raised to 1200 ms: 1.2 * token (1000 ms by default)",
+            "c:11:13: note: consensus is raised to 4800 ms: 1.2 * token (4000 ms by default)",
             "c:14:12: provider is \"x\", but must be \"corosync_votequorum\"",
             "c:16:13: to_stderr must be true or false, not the string \"yes\"",
         ]
@@ -326,15 +326,15 @@ fn timers_that_contradict_each_other_are_corrected_and_name_both_locations() {
         ["c:10:13: note: consensus is raised to 1200 ms: 1.2 * token (1000 ms, line 11)"]
     );
     assert_eq!(
-        warnings("[totem]\nhold = 300\n"),
+        warnings("[totem]\nhold = 999\n"),
         [
-            "c:10:8: note: hold is 300 ms, but must be less than token_retransmit (238 ms: computed from token): using 180 ms"
+            "c:10:8: note: hold is 999 ms, but must be less than token_retransmit (952 ms: computed from token): using 180 ms"
         ]
     );
     assert_eq!(
-        warnings("[totem]\ntoken_retransmit = 1000\n"),
+        warnings("[totem]\ntoken_retransmit = 4000\n"),
         [
-            "c:10:20: note: token_retransmit is 1000 ms, but must be less than token (1000 ms by default): using 238 ms"
+            "c:10:20: note: token_retransmit is 4000 ms, but must be less than token (4000 ms by default): using 952 ms"
         ]
     );
     assert_eq!(
@@ -358,11 +358,11 @@ fn consensus_that_fits_token_alone_is_raised() {
     let config = good(three);
     assert_eq!(
         config.executive.ring.consensus,
-        Duration::from_millis(3_750)
+        Duration::from_millis(3_624)
     );
     let notes: Vec<String> = config.warnings.iter().map(ToString::to_string).collect();
     assert!(
-        notes[0].contains("note: consensus is raised to 3750 ms: 1.2 * token (3125 ms"),
+        notes[0].contains("note: consensus is raised to 3624 ms: 1.2 * token (3020 ms"),
         "{notes:?}"
     );
 }

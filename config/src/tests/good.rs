@@ -20,11 +20,11 @@ fn the_shortest_file_comes_to_the_documented_defaults() {
     let config = good("");
     let ring = config.executive.ring;
     assert_eq!(ring.node, NodeId::new(1).expect("not zero"));
-    assert_eq!(ring.token_timeout, Duration::from_millis(1000));
-    assert_eq!(ring.token_retransmit, Duration::from_millis(238));
+    assert_eq!(ring.token_timeout, Duration::from_millis(4000));
+    assert_eq!(ring.token_retransmit, Duration::from_millis(952));
     assert_eq!(ring.token_hold, Duration::from_millis(180));
     assert_eq!(ring.join, Duration::from_millis(50));
-    assert_eq!(ring.consensus, Duration::from_millis(1200));
+    assert_eq!(ring.consensus, Duration::from_millis(4800));
     assert_eq!(ring.merge, Duration::from_millis(200));
     assert_eq!(
         (
@@ -41,7 +41,7 @@ fn the_shortest_file_comes_to_the_documented_defaults() {
     assert_eq!(links.cluster_name, "");
     assert_eq!(links.netmtu, 9216);
     assert_eq!(links.heartbeat, Duration::from_millis(100));
-    assert_eq!(links.peer_timeout, Duration::from_millis(1000));
+    assert_eq!(links.peer_timeout, Duration::from_millis(7949));
     assert_eq!(links.peers.len(), 1);
     assert_eq!(links.peers[0].node.get(), 2);
     assert_eq!(
@@ -67,11 +67,22 @@ fn the_shortest_file_comes_to_the_documented_defaults() {
 }
 
 #[test]
+fn the_default_patience_hardly_grows_with_the_cluster() {
+    for (count, patience_ms) in [(3, 7_989), (64, 10_441)] {
+        let nodes: String = (3..=count)
+            .map(|id| format!("[[nodelist.node]]\nnodeid = {id}\nring0_addr = \"192.0.2.{id}\"\n"))
+            .collect();
+        let timeout = good(&nodes).executive.links.peer_timeout;
+        assert_eq!(timeout, Duration::from_millis(patience_ms));
+    }
+}
+
+#[test]
 fn the_token_timeout_grows_with_each_node_above_two() {
     let nodes: String = (3..=5)
         .map(|id| format!("[[nodelist.node]]\nnodeid = {id}\nring0_addr = \"192.0.2.{id}\"\n"))
         .collect();
-    let executive = good(&nodes).executive;
+    let executive = good(&format!("{nodes}[totem]\nfailure_detection = \"fast\"\n")).executive;
     assert_eq!(
         executive.links.peer_timeout,
         Duration::from_millis(1000),
@@ -84,7 +95,7 @@ fn the_token_timeout_grows_with_each_node_above_two() {
     let fixed = good(&format!("{nodes}[totem]\ntoken_coefficient = 0\n"))
         .executive
         .ring;
-    assert_eq!(fixed.token_timeout, Duration::from_millis(1000));
+    assert_eq!(fixed.token_timeout, Duration::from_millis(4000));
 }
 
 #[test]

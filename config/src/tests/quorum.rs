@@ -554,8 +554,9 @@ fn mistakes_about_arbiters_are_named() {
 
 #[test]
 fn corosync_qdevice_gets_a_timeout_that_fits_the_failure_detection() {
-    let config =
-        good("[quorum]\nprovider = \"corosync_votequorum\"\n[quorum.device]\nmodel = \"net\"\n");
+    let config = good(
+        "[totem]\nfailure_detection = \"fast\"\n[quorum]\nprovider = \"corosync_votequorum\"\n[quorum.device]\nmodel = \"net\"\n",
+    );
     let published = config
         .cmap_entries()
         .find(|(key, _)| *key == "quorum.device.timeout");

@@ -233,7 +233,8 @@ impl LocalCluster {
 
     fn configuration(&self, node: u32, quorum: &str) -> String {
         let mut text = format!(
-            "[totem]\ncluster_name = \"{}\"\nkeyfile = \"authkey\"\nmcastport = {}\n\n\
+            "[totem]\ncluster_name = \"{}\"\nkeyfile = \"authkey\"\nmcastport = {}\n\
+             failure_detection = \"fast\"\n\n\
              [system]\nlocal_nodeid = {node}\nstate_dir = \"state\"\nipc_instance = \"{}\"\n",
             self.name,
             self.port,

@@ -238,14 +238,14 @@ fn a_bad_file_is_named_with_its_line() {
 #[test]
 fn a_preview_is_about_the_file_that_the_next_start_reads() {
     // The daemon uses a corosync.conf, and this file has appeared beside it.
-    let conf = CONF.replace("totem {", "totem {\n failure_detection: fast");
+    let conf = CONF.replace("totem {", "totem {\n failure_detection: patient");
     let node = Node::with_file("corosync.conf", &conf);
     let preview = |lines| {
         fs::write(node.path("corosync.toml"), totem(lines)).unwrap();
         preview(node.reload.running()).map(|candidate| candidate.delta.lines())
     };
     assert_eq!(
-        preview("token = 1000").expect("a restart is possible"),
+        preview("token = 4000").expect("a restart is possible"),
         [""; 0]
     );
     let Err(Checked::Bad(lines)) = preview("tokn = 2000") else {

@@ -47,7 +47,7 @@ fn a_good_configuration_passes_the_check_and_gets_its_timeouts_printed() {
     let output = corosync(&["-t", "-c", &file.to_string_lossy()]);
     assert_eq!(text(&output.stderr), "");
     assert!(
-        text(&output.stdout).contains("stays a member for 1.0 s, and failover starts within 1.2 s")
+        text(&output.stdout).contains("stays a member for 7.9 s, and failover starts within 8.1 s")
     );
     assert_eq!(output.status.code(), Some(0));
 }

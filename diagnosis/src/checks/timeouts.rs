@@ -68,8 +68,9 @@ pub(super) fn check(timeline: &Timeline<'_>, incidents: &[Incident], found: &mut
         found
             .add(Warning, Cause::TokenTimeout, [], text)
             .remedy(Configure, set_timeout(timeline, rotation * 8));
-    } else if timeline.states().count() == local.nodes.len() {
-        // Only then, because the delays of an absent node are not known.
+    } else if !local.ring.is_compatible && timeline.states().count() == local.nodes.len() {
+        // The delays of an absent node are not known. And a quiet week says little about the next
+        // stall, so this is only for a cluster that has chosen fast detection.
         faster_failover(timeline, incidents, found);
     }
 }
@@ -118,10 +119,7 @@ fn faster_failover(timeline: &Timeline<'_>, incidents: &[Incident], found: &mut 
         timeout.as_millis(),
         timeout - safe
     );
-    let mut fix = format!("if that time was typical: corosyncctl config set totem.token {safe_ms}");
-    if timeline.local.ring.is_compatible {
-        fix += "; corosyncctl config set totem.failure_detection fast";
-    }
+    let fix = format!("if that time was typical: corosyncctl config set totem.token {safe_ms}");
     let problem = found.add(Note, Cause::FasterFailover, [], text);
     problem.measure = Some(Measure::time(safe));
     problem.remedy(Configure, fix);

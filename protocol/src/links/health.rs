@@ -359,7 +359,7 @@ impl Timeouts {
 
     /// How long the links to a peer must have been poor before that counts against the peer.
     pub(super) fn poor_min(&self) -> Option<Duration> {
-        (self.detection == FailureDetection::Compatible).then_some(self.silence)
+        (!self.detection.is_fast()).then_some(self.silence)
     }
 
     /// Whether an answer that has been missing for this long is late.

@@ -122,14 +122,22 @@ pub enum FailureDetection {
     Fast,
     /// Never before the peer timeout, which stands for corosync's `token` plus `consensus`.
     Compatible,
+    /// The same rule. Only the defaults of the timeouts differ: they hardly grow with the cluster.
+    Patient,
 }
 
 impl FailureDetection {
+    /// Whether a member may be evicted before the peer timeout.
+    pub const fn is_fast(self) -> bool {
+        matches!(self, Self::Fast)
+    }
+
     /// The value in the configuration file.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Fast => "fast",
             Self::Compatible => "compatible",
+            Self::Patient => "patient",
         }
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::{
     identity::{BootId, NodeId},
-    links::{FailureDetection, LinkSettings},
+    links::LinkSettings,
     pacing::{Pacing, SMALL_CLUSTER_MAX},
     ring_id::RingSeq,
     wire::Terms,
@@ -87,7 +87,7 @@ impl RingSettings {
         let mut ring = self.clone();
         // Several waits are multiples of `join`. In corosync, it only spaces repetitions.
         ring.join = ring.join.min(ring.merge);
-        if links.detection == FailureDetection::Compatible {
+        if !links.detection.is_fast() {
             ring.token_timeout = ring.token_timeout.max(links.peer_timeout);
             ring.consensus = ring.consensus.max(links.peer_timeout);
             // However short `consensus` is, the other members need time to renew their leases.

@@ -30,6 +30,9 @@ pub(crate) struct Scale {
         default_value = "toml,conf,corosync"
     )]
     setups: Vec<Setup>,
+    /// Give the corosync.toml the failure detection of a new cluster, instead of "fast".
+    #[arg(long)]
+    patient: bool,
     /// Measure only cold starts, so many of each size.
     #[arg(long)]
     starts: Option<usize>,
@@ -88,7 +91,7 @@ pub(crate) fn run(options: &Scale) -> bool {
     for &nodes in &options.nodes {
         for &setup in &options.setups {
             for _ in 0..options.starts.unwrap_or(1) {
-                let mut testbed = Testbed::new(setup, nodes, Duration::from_secs(options.seconds));
+                let mut testbed = Testbed::new(setup, nodes, options);
                 is_met &= testbed.play(options) == Some(0) || setup == Setup::Corosync;
                 points.append(&mut testbed.points);
                 if let Some(script) = &options.then {
@@ -112,7 +115,7 @@ pub(crate) fn run(options: &Scale) -> bool {
 }
 
 impl Testbed {
-    fn new(setup: Setup, nodes: NodeNumber, limit: Duration) -> Self {
+    fn new(setup: Setup, nodes: NodeNumber, options: &Scale) -> Self {
         let mut cluster = Cluster::new(Spec {
             flavour: if setup == Setup::Corosync {
                 Flavour::Debian
@@ -121,6 +124,7 @@ impl Testbed {
             },
             nodes,
             token_ms: None,
+            detection: if options.patient { "patient" } else { "fast" },
             hosts: setup == Setup::Conf,
             ..Spec::with_quorum()
         });
@@ -142,7 +146,7 @@ impl Testbed {
             client: None,
             clients: BTreeMap::new(),
             points: Vec::new(),
-            limit,
+            limit: Duration::from_secs(options.seconds),
         }
     }
 

@@ -64,7 +64,7 @@ const TOML: Template = Template {
 const CONF: Template = Template {
     file_name: "corosync.conf",
     text: "totem {\n    version: 2\n    crypto_cipher: aes256\n    \
-           crypto_hash: sha256\n    failure_detection: fast\n}\n\n\
+           crypto_hash: sha256\n    failure_detection: patient\n}\n\n\
            quorum {\n    provider: corosync_votequorum\n}\n\nlogging {\n    to_syslog: yes\n}\n\n\
            nodelist {\n    node {\n        nodeid: 1\n    }\n}\n",
 };
@@ -288,7 +288,7 @@ mod tests {
                 ),
                 ("shop", true)
             );
-            assert_eq!(config.executive.links.detection.name(), "fast");
+            assert_eq!(config.executive.links.detection.name(), "patient");
             assert!(matches!(
                 config.executive.links.protection,
                 protocol::crypto::Protection::Aes256Gcm(_)

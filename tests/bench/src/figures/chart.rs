@@ -85,7 +85,7 @@ pub(crate) struct SizePoint {
 }
 
 const SETUPS: [(&str, RGBColor); 3] = [
-    ("corosync.toml", DAEMONS[0].1),
+    ("fast detection", DAEMONS[0].1),
     ("corosync.conf", RGBColor(0x2D, 0xA4, 0x4E)),
     ("Debian's corosync", DAEMONS[1].1),
 ];

@@ -81,12 +81,12 @@ impl Contender {
 }
 
 pub(super) fn membership(trials: usize) -> Section {
-    let fast = Contender::new("this daemon, `corosync.toml`", Flavour::Ours, false);
+    let fast = Contender::new("this daemon, fast detection", Flavour::Ours, false);
     let [compatible, theirs] = with_the_same_file();
     let ([our_token, our_consensus], [their_token, their_consensus]) =
         (fast.timeouts(), theirs.timeouts());
     let mut tuned = Contender::new(
-        "corosync with the timeouts of `corosync.toml`",
+        "corosync with the timeouts of fast detection",
         Flavour::Debian,
         true,
     );
@@ -129,7 +129,7 @@ pub(super) fn membership(trials: usize) -> Section {
         )
     });
     let defaults = format!(
-        "The default timeouts differ: `token` {our_token} ms and `consensus` {our_consensus} ms in a `corosync.toml`,\n\
+        "The default timeouts differ: `token` {our_token} ms and `consensus` {our_consensus} ms with fast detection,\n\
          {their_token} ms and {their_consensus} ms in a `corosync.conf`."
     );
     // Each row of the README compares two contenders that have the same timeouts.
@@ -154,7 +154,7 @@ pub(super) fn membership(trials: usize) -> Section {
                 &dead[2],
             ),
             row(
-                "a dead machine, the timeouts of `corosync.toml`",
+                "a dead machine, the timeouts of fast detection",
                 &dead[0],
                 &dead[3],
             ),

@@ -63,6 +63,8 @@ pub struct Spec {
     /// Token timeout in milliseconds for any number of nodes; consensus is 1.2 times that. `None`
     /// keeps the daemon's defaults for both.
     pub token_ms: Option<u32>,
+    /// `totem.failure_detection` in `corosync.toml`. Most tests have no time to be patient.
+    pub detection: &'static str,
     /// The path of another build of our daemon; `None` runs the one of this workspace.
     pub build: Option<PathBuf>,
     /// Additional lines of the `[totem]` section of `corosync.toml`.
@@ -82,6 +84,7 @@ impl Default for Spec {
             links: 1,
             crypto: Crypto::On,
             token_ms: Some(1000),
+            detection: "fast",
             build: None,
             totem: String::new(),
             hosts: false,
@@ -142,9 +145,10 @@ impl Spec {
         // `DAEMON_LOG=debug` in the environment shows more of a failing test.
         let level = std::env::var("DAEMON_LOG").unwrap_or_else(|_| "info".into());
         let mut text = format!(
-            "[totem]\ncluster_name = \"test\"\n{crypto}\nkeyfile = \"{directory}/authkey\"\n{token}{}\n\
+            "[totem]\ncluster_name = \"test\"\n{crypto}\nkeyfile = \"{directory}/authkey\"\n\
+             failure_detection = \"{}\"\n{token}{}\n\
              [logging]\nto_stderr = true\nlevel = \"{level}\"\n\n[system]\nstate_dir = \"{directory}/state\"\n",
-            self.totem
+            self.detection, self.totem
         );
         for number in 1..=self.nodes {
             text.push_str(&format!(

@@ -1,4 +1,4 @@
-//! Arbiters, with the defaults of `corosync.toml`. The invariant *one quorate side* is checked
+//! Arbiters, with fast failure detection. The invariant *one quorate side* is checked
 //! after every turn.
 
 use std::{panic, thread, time::Duration};

@@ -51,7 +51,7 @@ impl Timing {
         }
     }
 
-    /// The daemon's defaults for this number of nodes (`config`, section totem).
+    /// The defaults of fast failure detection for this number of nodes (`config`, section totem).
     pub fn of_daemon(nodes: usize) -> Self {
         Self::of_token(nodes, Duration::from_millis(1000))
     }

@@ -1,4 +1,4 @@
-//! Real daemons with their default settings. One of them crashes, is cut off, or is only slow. The
+//! Real daemons with fast failure detection. One of them crashes, is cut off, or is only slow. The
 //! times have generous bounds, which a daemon that waits for the wrong timeout misses in every
 //! trial.
 

@@ -139,7 +139,7 @@ fn one_bad_file_is_named_on_every_node_and_changes_none() {
         }
     }
     let line = format!(
-        "{}:6:1: unknown key `tokn`",
+        "{}:7:1: unknown key `tokn`",
         cluster.node(2).config().display()
     );
     cluster.node(1).wait_log(&line);

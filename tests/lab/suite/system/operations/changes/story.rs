@@ -401,7 +401,7 @@ impl File {
     fn text(&self) -> String {
         let Self { name, quorum, .. } = self;
         let mut text = format!(
-            "[totem]\ncluster_name = \"{name}\"\nkeyfile = \"authkey\"\ntoken = 1000\ntoken_coefficient = 0\n\
+            "[totem]\ncluster_name = \"{name}\"\nkeyfile = \"authkey\"\nfailure_detection = \"fast\"\ntoken = 1000\ntoken_coefficient = 0\n\
              [logging]\nto_stderr = true\n[system]\nstate_dir = \"state\"\n\
              [quorum]\nprovider = \"corosync_votequorum\"\n{quorum}"
         );
