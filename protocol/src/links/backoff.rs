@@ -14,7 +14,7 @@ pub(super) struct Backoff {
 
 impl Backoff {
     const FIRST: Duration = Duration::from_secs(2);
-    pub(super) const MAX: Duration = Duration::from_secs(300);
+    const MAX: Duration = Duration::from_secs(300);
     /// A failure is no relapse if the link has worked for this many waits, and at least for a
     /// minute.
     const FORGIVEN_WAITS: u32 = 4;

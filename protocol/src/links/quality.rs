@@ -136,6 +136,8 @@ const CLEAN_LOST: u32 = WHOLE / 5 * 2;
 /// The first probation. It is shorter than the test of the recovery, so that a node returns after
 /// a single period of losses as soon as with corosync.
 const PROBATION_FIRST: Duration = Duration::from_secs(1);
+/// The node may be outside the ring meanwhile, and must be back within 30 s of a repair.
+const PROBATION_MAX: Duration = Duration::from_secs(20);
 /// A link is also good after this many probations if there are too few frames for the test of its
 /// recovery.
 const PROBATIONS_UNSURE: u32 = 10;
@@ -329,13 +331,13 @@ impl QualityEstimator {
         }
         let has_recovered = self.from.recovery.0.min(self.to.recovery.0) >= RECOVERY_LIMIT;
         // With many nodes and links, few frames go over each of them.
-        let unsure = (self.backoff.wait() * PROBATIONS_UNSURE).min(Backoff::MAX);
+        let unsure = self.backoff.wait() * PROBATIONS_UNSURE;
         let wait = if has_recovered {
             self.backoff.wait()
         } else {
             unsure
         };
-        if now.since(*probation.clean_since.get_or_insert(now)) < wait {
+        if now.since(*probation.clean_since.get_or_insert(now)) < wait.min(PROBATION_MAX) {
             return Quality::Suspect;
         }
         self.probation = None;
@@ -512,7 +514,7 @@ mod tests {
             };
             waits.push(took.as_secs());
         }
-        let probations = [1, 2, 4, 8, 16, 32, 64, 128, 256, 300];
+        let probations = [1, 2, 4, 8, 16, 20, 20, 20, 20, 20];
         assert!(
             waits
                 .iter()

@@ -240,7 +240,7 @@ impl Common {
     pub(crate) fn refresh_ring_report(&mut self) {
         let waits = |&peer: &Member| {
             self.damping
-                .until(peer, &self.reach)
+                .until(peer)
                 .is_some_and(|until| until > self.now)
                 && !self.installed.has_member(peer)
                 && self.reach.rows.has_own_quorum(&self.installed.members)
@@ -256,7 +256,7 @@ impl Common {
             .damped_by(self.me)
             .iter()
             .filter_map(|&peer| {
-                let until = self.damping.until(peer, &self.reach)?;
+                let until = self.damping.until(peer)?;
                 Some(DampedNode {
                     node: peer.node,
                     by: self.me.node,
@@ -279,9 +279,9 @@ impl Common {
                 .iter()
                 .copied()
                 .filter(|tried| !new.contains(tried));
-            let records = self
-                .damping
-                .next_records(self.now, old, &new, missed, &self.reach);
+            let records =
+                self.damping
+                    .next_records(self.now, old, &new, missed, self.settings.detection());
             token.flaps = FlapTable { source, records };
         }
     }

@@ -122,12 +122,15 @@ pub fn forget_stable(ring: &mut Ring) {
 /// Records on this node alone that a merge with `peer` has failed because the peer was lost.
 pub fn record_flap(ring: &mut Ring, now: Instant, peer: Member) {
     let Common {
-        damping,
-        installed,
-        reach,
-        ..
+        damping, installed, ..
     } = &mut ring.common;
     let members = &installed.members[..];
-    let records = damping.next_records(now, members, members, [peer].into_iter(), reach);
-    damping.adopt(now, &records, false);
+    let records = damping.next_records(
+        now,
+        members,
+        members,
+        [peer].into_iter(),
+        crate::links::FailureDetection::Fast,
+    );
+    damping.adopt(now, &records);
 }

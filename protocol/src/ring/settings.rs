@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::{
     identity::{BootId, NodeId},
-    links::LinkSettings,
+    links::{FailureDetection, LinkSettings},
     pacing::{Pacing, SMALL_CLUSTER_MAX},
     ring_id::RingSeq,
     wire::Terms,
@@ -118,6 +118,14 @@ impl RingSettings {
     pub fn lease_timeout(&self) -> Duration {
         self.token_timeout
             .min(self.lease_max.unwrap_or(Duration::MAX))
+    }
+
+    /// The rule that the ring follows. A `peer_timeout` below the token timeout makes it fast.
+    pub(crate) fn detection(&self) -> FailureDetection {
+        match self.stall_timeout {
+            Some(_) => FailureDetection::Patient,
+            None => FailureDetection::Fast,
+        }
     }
 
     pub(crate) fn pacing(&self) -> Pacing {

@@ -15,7 +15,7 @@ use crate::{
 /// |--------|---------|--------------------------------------------------------------------------------|
 /// | 0..8   | source  |                                                                                |
 /// | 8..10  | count   | of the records, at most [`MEMBERS_MAX`]                                        |
-/// | ..     | records | each: member (12), losses (1), crashes (1), flags (1), age (4), waited (4)     |
+/// | ..     | records | each: member (12), losses (1), flags (1), age (4)                              |
 ///
 /// Flag 1 is `is_lost`, and flag 2 is `has_left`.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -26,24 +26,19 @@ pub struct FlapTable {
     pub records: Vec<FlapRecord>,
 }
 
-/// How often one node was lost, in all its incarnations. Times are relative, because nodes have no
-/// common clock.
+/// How often one node was lost. Times are relative, because nodes have no common clock.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct FlapRecord {
     /// The incarnation that joined last.
     pub member: Member,
-    /// Losses of the node, except for those that have turned out to be crashes.
+    /// The weighted number of its losses.
     pub losses: u8,
-    /// How often a new incarnation has replaced one that had not announced its departure.
-    pub crashes: u8,
     /// The node is not a member.
     pub is_lost: bool,
     /// It has announced its departure since it joined.
     pub has_left: bool,
     /// Time since it joined, or since it was lost.
     pub age_ms: u32,
-    /// For how long a lost node has been reachable without interruption.
-    pub waited_ms: u32,
 }
 
 /// A node that the sender's ring damps. 4 bytes for each field.
@@ -62,9 +57,8 @@ impl FlapTable {
         for record in &self.records {
             out.put_member(record.member);
             let flags = u8::from(record.is_lost) | u8::from(record.has_left) << 1;
-            out.put_slice(&[record.losses, record.crashes, flags]);
+            out.put_slice(&[record.losses, flags]);
             out.put_u32(record.age_ms);
-            out.put_u32(record.waited_ms);
         }
     }
 
@@ -74,16 +68,13 @@ impl FlapTable {
         let record = |_| {
             let member = from.member()?;
             let losses = from.u8()?;
-            let crashes = from.u8()?;
             let flags = from.u8()?;
             Ok(FlapRecord {
                 member,
                 losses,
-                crashes,
                 is_lost: flags & 1 != 0,
                 has_left: flags & 2 != 0,
                 age_ms: from.u32()?,
-                waited_ms: from.u32()?,
             })
         };
         Ok(Self {
@@ -115,4 +106,4 @@ impl FlapWait {
     }
 }
 
-const RECORD_BYTES: usize = 23;
+const RECORD_BYTES: usize = 18;

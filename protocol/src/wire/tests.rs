@@ -411,15 +411,13 @@ fn commit_token() {
             report: None,
         },
     ];
-    let (losses, crashes, age_ms, waited_ms) = (4, 5, 0x0607, 8);
+    let (losses, age_ms) = (4, 0x0607);
     let record = FlapRecord {
         member: member(3),
         losses,
-        crashes,
         is_lost: true,
         has_left: false,
         age_ms,
-        waited_ms,
     };
     let flaps = FlapTable {
         source: RingSeq(9),
@@ -445,9 +443,7 @@ fn commit_token() {
         &[0, 1, 0, 0, 0, 7, 0, 2, 0b10, 0b10, 0xee],
         &[0, 0, 0, 2, 2, 0, 0, 0, 0, 0, 0xb0, 0x07, 0, 0],
         &[0, 0, 0, 0, 0, 0, 0, 9, 0, 1],
-        &[
-            0, 0, 0, 3, 3, 0, 0, 0, 0, 0, 0xb0, 0x07, 4, 5, 1, 0, 0, 6, 7, 0, 0, 0, 8,
-        ],
+        &[0, 0, 0, 3, 3, 0, 0, 0, 0, 0, 0xb0, 0x07, 4, 1, 0, 0, 6, 7],
     ]);
     check(
         &Frame::CommitToken(token.clone()),

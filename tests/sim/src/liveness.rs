@@ -123,14 +123,14 @@ impl World {
 
     /// The longest time for which a ring keeps out a member that it has lost repeatedly
     /// (`protocol/src/ring/membership/damping.rs`): 600 ms after the third loss, twice as long
-    /// after each further one, up to 30 s. After stalls it is up to five minutes.
+    /// after each further one, up to 20 s. A stall counts as several losses.
     pub(crate) fn held_off_max(&self) -> Duration {
         if self
             .repairs
             .iter()
             .any(|(_, event)| matches!(event, api::NodeEvent::Stalled { .. }))
         {
-            return HELD_OFF_MOST * 10;
+            return HELD_OFF_MOST;
         }
         // The counts outlive the incarnations that saw the losses.
         let watchers = self
@@ -389,11 +389,11 @@ const HELD_OFF_LOSSES: u32 = 3;
 /// The first waiting time.
 const HELD_OFF_FIRST: Duration = Duration::from_millis(600);
 /// The longest waiting time.
-const HELD_OFF_MOST: Duration = Duration::from_secs(30);
+const HELD_OFF_MOST: Duration = Duration::from_secs(20);
 /// The first probation of a poor link.
 const PROBATION_FIRST: Duration = Duration::from_secs(10);
 /// The longest probation.
-const PROBATION_MOST: Duration = Duration::from_secs(300);
+const PROBATION_MOST: Duration = Duration::from_secs(20);
 /// The most rings that the cluster may need until it settles.
 const RINGS_TO_REST: usize = 3;
 /// The interval at which the conditions are checked.

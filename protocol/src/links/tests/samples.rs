@@ -167,11 +167,9 @@ fn membership() -> [Frame<'static>; 3] {
         FlapRecord {
             member,
             losses: 4,
-            crashes: 5,
             is_lost,
             has_left: !is_lost,
             age_ms: 6,
-            waited_ms: 7,
         }
     });
     let (flaps, chosen) = (

@@ -1,15 +1,15 @@
-//! Flap damping for nodes that repeatedly join and fail, modelled on route flap damping (RFC 2439).
+//! Flap damping for nodes that stall their ring, modelled on route flap damping (RFC 2439).
 //!
-//! A node whose link goes up and down, or that crashes repeatedly, would cost its ring two
-//! membership changes each time. Each loss soon after the node has joined, or while it is about to
-//! join, makes it wait longer for its next admission. The wait counts from when the node's link
-//! came up, or from the loss if the link stayed up: a link that does not stay up that long causes
-//! no further membership changes. A node that has announced its departure was not lost.
+//! If frames do not pass to a node although its links are up, delivery stops on all members until
+//! the ring drops that node. Only the next stall can show whether the fault is still there. So the
+//! node waits before it is admitted again, and longer if that happens repeatedly. The two sides of
+//! a stall also stay apart if neither has quorum: together they would only have it until the next
+//! stall.
 //!
-//! A node that is lost because frames did not pass soon waits much longer. Its links stay up, so
-//! only the next stall of the whole ring can show that the fault is still there. The two sides of a
-//! stall also stay apart for a short time if neither has quorum: together they would only have it
-//! until the next stall.
+//! Exclusion has a price, because a watchdog resets a node that stays without quorum. So a wait
+//! counts from the loss, nothing prolongs it, and it never exceeds [`WAIT_MAX`]. A node whose link
+//! merely fails and returns does not wait, unless the cluster has chosen fast failure detection, in
+//! which each short flap costs two membership changes. A new incarnation never waits.
 //!
 //! The counts belong to the ring. One member of the last ring with quorum writes them into the
 //! commit token, and all members of the new ring adopt them. So a member that has just restarted
@@ -18,9 +18,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::reach::Reach;
 use crate::{
     identity::{Member, NodeId},
+    links::FailureDetection,
     mutant,
     time::Instant,
     wire::{FlapRecord, FlapWait, MEMBERS_MAX},
@@ -29,24 +29,18 @@ use crate::{
 /// For each period of this length that a peer stayed in the ring before it was lost, half of its
 /// earlier losses are forgiven. Each loss costs the others about a second without messages.
 const STAYED: Duration = Duration::from_secs(60);
-/// The same for crashes, which cost them less.
-const STAYED_CRASHES: Duration = Duration::from_secs(10);
 /// Number of losses without a penalty.
 const FREE: u8 = 2;
-/// Number of crashes without a penalty.
-const FREE_CRASHES: u8 = 12;
-/// Number of further losses at which the wait reaches its maximum. Later ones are not counted.
-const COSTLY_MAX: u8 = 7;
-/// A loss by a stall counts as this many. Three of them in a row lead to a wait of [`FORGOTTEN`].
+/// A loss by a stall counts as this many.
 const STALL_LOSSES: u8 = 4;
+/// Further losses are not counted.
+const LOSSES_MAX: u8 = 9;
 /// The wait after the first penalised loss; it doubles with each further one.
 const WAIT_FIRST: Duration = Duration::from_millis(600);
-/// The longest wait without stalls.
-const WAIT_MAX: Duration = Duration::from_secs(30);
-/// A fault this long ago has no effect any more: a node that was lost does not wait.
+/// With the stall before it and the merge after it, a repaired node is back within 30 s.
+const WAIT_MAX: Duration = Duration::from_secs(20);
+/// A fault this long ago has no effect any more.
 pub(crate) const FORGOTTEN: Duration = Duration::from_secs(300);
-/// A node that has just started may install its first ring this long before all its links are up.
-const LINKS_START: Duration = Duration::from_secs(1);
 
 /// A node that is reachable, and that flap damping keeps out of a ring.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -55,7 +49,7 @@ pub struct DampedNode {
     pub node: NodeId,
     /// A member of the ring that damps it.
     pub by: NodeId,
-    /// When the wait ends, if the node's links stay up.
+    /// When the wait ends.
     pub until: Instant,
 }
 
@@ -65,8 +59,6 @@ pub(crate) struct Damping {
     records: BTreeMap<NodeId, FlapRecord>,
     /// The times in the records count back from here.
     adopted: Instant,
-    /// A link that came up later has interrupted the wait of its node.
-    linked: Instant,
     /// The ring has ended because a frame or a token did not reach a member.
     pub(crate) has_stalled: bool,
     apart: Option<Separation>,
@@ -92,25 +84,27 @@ impl Damping {
         old: &[Member],
         new: &[Member],
         missed: impl Iterator<Item = Member>,
-        reach: &Reach,
+        detection: FailureDetection,
     ) -> Vec<FlapRecord> {
+        let penalty = if self.has_stalled {
+            STALL_LOSSES
+        } else {
+            u8::from(detection.is_fast())
+        };
         let mut records = self.records.clone();
         for record in records.values_mut() {
-            let up = reach.peers().find(|peer| peer.node == record.member.node);
-            let up = up.and_then(|peer| reach.up_since(peer));
-            record.waited_ms = up.map_or(0, |up| millis(self.waited(record, up, now)));
-            record.age_ms = millis(self.age(record, now));
+            record.age_ms = millis(duration(record.age_ms) + now.since(self.adopted));
         }
         for &member in old.iter().filter(|member| !new.contains(member)) {
             lose(
                 records.entry(member.node).or_insert(first_record(member)),
-                self.has_stalled,
+                penalty,
             );
         }
         for member in missed {
             let record = records.entry(member.node).or_insert(first_record(member));
             join(record, member);
-            lose(record, self.has_stalled);
+            lose(record, penalty);
         }
         for &member in new.iter().filter(|member| !old.contains(member)) {
             records
@@ -119,8 +113,7 @@ impl Damping {
         }
         let matters = |record: &FlapRecord| {
             let is_recent = !record.is_lost || duration(record.age_ms) < FORGOTTEN;
-            let left = decayed(record, duration(record.age_ms));
-            is_recent && (left.losses > 0 || left.crashes > 0)
+            is_recent && unforgiven_losses(record) > 0
         };
         records
             .into_values()
@@ -129,15 +122,14 @@ impl Damping {
             .collect()
     }
 
-    /// A ring with these records is installed. `is_first`: it is the first one of this incarnation.
-    pub(crate) fn adopt(&mut self, now: Instant, records: &[FlapRecord], is_first: bool) {
+    /// A ring with these records is installed.
+    pub(crate) fn adopt(&mut self, now: Instant, records: &[FlapRecord]) {
         self.records = records
             .iter()
             .map(|record| (record.member.node, *record))
             .collect();
         self.adopted = now;
         self.has_stalled = false;
-        self.linked = if is_first { now + LINKS_START } else { now };
     }
 
     /// Records that `member` has announced its departure.
@@ -155,7 +147,7 @@ impl Damping {
             // More members may turn out to be on the other side of the same stall.
             Some(last) if self.has_stalled => last.until,
             Some(last) if now.since(last.until) < FORGOTTEN => now + WAIT_MAX,
-            _ => now + WAIT_MAX / 4,
+            _ => now + WAIT_MAX * 3 / 8,
         };
         self.apart = Some(Separation { others, until });
         self.has_stalled = true;
@@ -182,36 +174,29 @@ impl Damping {
         self.records.remove(&node);
     }
 
-    /// When the wait of `peer` ends. `None` if it has none, or is not up.
-    ///
-    /// The incarnation that was lost waits for its losses. A new one waits only for the crashes: a
-    /// machine that was fenced or repaired returns at once.
-    pub(crate) fn until(&self, peer: Member, reach: &Reach) -> Option<Instant> {
-        let record = self
-            .records
-            .get(&peer.node)
-            .filter(|record| !record.has_left)?;
+    /// When the wait of `peer` ends. `None` if it has none.
+    pub(crate) fn until(&self, peer: Member) -> Option<Instant> {
         if mutant!(FlappingNotDamped) {
             return None;
         }
-        let up = reach.up_since(peer)?;
-        let age = self.age(record, up);
-        if record.is_lost && age >= FORGOTTEN {
+        let record = self.records.get(&peer.node)?;
+        // A machine that was fenced or repaired returns at once.
+        if record.member != peer || !record.is_lost || record.has_left {
             return None;
         }
-        let left = decayed(record, age);
-        let costly = match record.member == peer {
-            true => left.losses.checked_sub(FREE + 1)?,
-            false => left.crashes.checked_sub(FREE_CRASHES + 1)?,
-        };
-        // Only stalls raise the count so high.
-        let wait = if costly >= COSTLY_MAX {
-            FORGOTTEN
-        } else {
-            (WAIT_FIRST * (1 << costly)).min(WAIT_MAX)
-        };
-        let from = up.max(self.adopted);
-        Some(from + wait.saturating_sub(self.waited(record, up, from)))
+        let doublings = record.losses.min(LOSSES_MAX).checked_sub(FREE + 1)?;
+        let wait = (WAIT_FIRST * (1 << doublings)).min(WAIT_MAX);
+        Some(self.adopted + wait.saturating_sub(duration(record.age_ms)))
+    }
+
+    /// Whether `peer` has stalled the ring repeatedly, and has been a member again for less than
+    /// `trial`.
+    pub(crate) fn is_on_trial(&self, peer: Member, now: Instant, trial: Duration) -> bool {
+        self.records.get(&peer.node).is_some_and(|record| {
+            let is_new =
+                record.is_lost || duration(record.age_ms) + now.since(self.adopted) < trial;
+            record.member == peer && record.losses >= 2 * STALL_LOSSES && is_new
+        })
     }
 
     /// Records the waits that a peer has announced.
@@ -219,7 +204,7 @@ impl Damping {
         let damped = |wait: &FlapWait| DampedNode {
             node: wait.node,
             by,
-            until: now + duration(wait.left_ms).min(FORGOTTEN),
+            until: now + duration(wait.left_ms).min(WAIT_MAX),
         };
         self.announced
             .retain(|&peer, waits| peer != by && waits.iter().any(|wait| wait.until > now));
@@ -232,19 +217,6 @@ impl Damping {
     /// The waits that peers have announced. Some may be over.
     pub(crate) fn announced(&self) -> impl Iterator<Item = DampedNode> {
         self.announced.values().flatten().copied()
-    }
-
-    fn age(&self, record: &FlapRecord, at: Instant) -> Duration {
-        duration(record.age_ms) + at.since(self.adopted)
-    }
-
-    /// How long a node whose link came up at `up` has waited at the time `at`.
-    fn waited(&self, record: &FlapRecord, up: Instant, at: Instant) -> Duration {
-        if up <= self.linked {
-            duration(record.waited_ms) + at.since(self.adopted)
-        } else {
-            at.since(up)
-        }
     }
 }
 
@@ -262,59 +234,41 @@ const fn first_record(member: Member) -> FlapRecord {
     FlapRecord {
         member,
         losses: 0,
-        crashes: 0,
         is_lost: false,
         has_left: false,
         age_ms: 0,
-        waited_ms: 0,
     }
 }
 
-/// The record with the losses and crashes that are left at this age. They decay while the node is a
-/// member.
-fn decayed(record: &FlapRecord, age: Duration) -> FlapRecord {
-    let stayed = if record.is_lost { Duration::ZERO } else { age };
-    let halved = |count: u8, period: Duration| {
-        let times = u32::try_from(stayed.as_secs() / period.as_secs()).ok();
-        times
-            .and_then(|times| count.checked_shr(times))
-            .unwrap_or(0)
-    };
-    FlapRecord {
-        losses: halved(record.losses, STAYED),
-        crashes: halved(record.crashes, STAYED_CRASHES),
-        ..*record
+/// Losses are forgiven only while the node is a member.
+fn unforgiven_losses(record: &FlapRecord) -> u8 {
+    if record.is_lost {
+        return record.losses;
     }
+    let halvings = record.age_ms / millis(STAYED);
+    record.losses.checked_shr(halvings).unwrap_or(0)
 }
 
-fn lose(record: &mut FlapRecord, by_stall: bool) {
-    *record = decayed(record, duration(record.age_ms));
-    if !record.has_left {
-        let more = if by_stall { STALL_LOSSES } else { 1 };
-        record.losses = record.losses.saturating_add(more);
-    }
-    let most = if by_stall {
-        3 * STALL_LOSSES
+/// A loss without a penalty causes no wait, whatever came before it.
+fn lose(record: &mut FlapRecord, penalty: u8) {
+    record.losses = if record.has_left || penalty == 0 {
+        0
     } else {
-        FREE + COSTLY_MAX
+        let losses = unforgiven_losses(record).saturating_add(penalty);
+        losses.min(LOSSES_MAX)
     };
-    record.losses = record.losses.min(most);
     record.is_lost = true;
     record.age_ms = 0;
-    record.waited_ms = 0;
 }
 
 fn join(record: &mut FlapRecord, member: Member) {
-    let mut losses = record.losses;
-    let mut crashes = record.crashes;
-    if record.member != member && !record.has_left {
-        // The last loss was a crash.
-        losses = losses.saturating_sub(1);
-        crashes = crashes.saturating_add(1).min(FREE_CRASHES + COSTLY_MAX);
-    }
+    let losses = if record.member == member {
+        record.losses
+    } else {
+        0
+    };
     *record = FlapRecord {
         losses,
-        crashes,
         ..first_record(member)
     };
 }
@@ -330,7 +284,7 @@ fn duration(ms: u32) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{identity::BootId, wire::Stake};
+    use crate::identity::BootId;
 
     fn member(node: u32) -> Member {
         Member {
@@ -350,47 +304,44 @@ mod tests {
     /// Node 1, which watches node 2.
     struct Watcher {
         damping: Damping,
-        reach: Reach,
+        detection: FailureDetection,
         ring: Vec<Member>,
     }
 
     impl Watcher {
         fn new() -> Self {
-            let reach = Reach::new(member(1), Stake::default());
             Self {
                 damping: Damping::default(),
-                reach,
+                detection: FailureDetection::Fast,
                 ring: vec![member(1)],
             }
         }
 
         fn records(&self, now: u64, new: &[Member], missed: Option<Member>) -> Vec<FlapRecord> {
             self.damping
-                .next_records(at(now), &self.ring, new, missed.into_iter(), &self.reach)
+                .next_records(at(now), &self.ring, new, missed.into_iter(), self.detection)
         }
 
         fn install(&mut self, now: u64, with: Option<Member>) {
             let new: Vec<_> = [member(1)].into_iter().chain(with).collect();
-            self.damping
-                .adopt(at(now), &self.records(now, &new, None), false);
+            self.damping.adopt(at(now), &self.records(now, &new, None));
             self.ring = new;
         }
 
-        /// Node 2 joins and is lost `times` times, staying for `stays` ms. Returns a time soon
-        /// after that.
+        /// Node 2 joins and is lost `times` times, staying for `stays` ms. Returns the time of
+        /// the last loss.
         fn flap(&mut self, times: u64, stays: u64) -> u64 {
             for start in (0..times).map(|round| round * (stays + 1_000)) {
                 self.install(start, Some(member(2)));
                 self.install(start + stays, None);
             }
-            times * (stays + 1_000)
+            (times * (stays + 1_000)).saturating_sub(1_000)
         }
 
-        /// The wait of `peer` if its link comes up at `now`.
-        fn wait(&mut self, now: u64, peer: Member) -> Duration {
-            self.reach.up(peer, at(now));
+        /// The rest of the wait of `peer`.
+        fn wait(&self, now: u64, peer: Member) -> Duration {
             self.damping
-                .until(peer, &self.reach)
+                .until(peer)
                 .map_or(Duration::ZERO, |until| until.since(at(now)))
         }
     }
@@ -416,47 +367,34 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_stalls_the_ring_soon_waits_for_minutes() {
+    fn a_peer_that_stalls_the_ring_soon_waits_for_the_longest_time() {
         let mut one = Watcher::new();
+        one.detection = FailureDetection::Patient;
         let waits = [1_000, 2_000, 3_000, 4_000].map(|now| {
             one.install(now - 500, Some(member(2)));
             one.damping.on_stalled(at(now), Vec::new());
             one.install(now, None);
             one.wait(now, member(2))
         });
-        assert_eq!(waits, [ms(1_200), ms(19_200), FORGOTTEN, FORGOTTEN]);
+        assert_eq!(waits, [ms(1_200), ms(19_200), WAIT_MAX, WAIT_MAX]);
     }
 
     #[test]
     fn a_peer_that_is_lost_while_it_is_about_to_join_waits_longer_too() {
         let mut one = Watcher::new();
         for now in [0, 1_000, 2_000, 3_000] {
-            one.damping.adopt(
-                at(now),
-                &one.records(now, &[member(1)], Some(member(2))),
-                false,
-            );
+            one.damping
+                .adopt(at(now), &one.records(now, &[member(1)], Some(member(2))));
         }
-        assert_eq!(one.wait(4_000, member(2)), 2 * WAIT_FIRST);
+        assert_eq!(one.wait(3_000, member(2)), 2 * WAIT_FIRST);
     }
 
     #[test]
-    fn a_node_that_crashes_again_and_again_waits_longer_and_one_that_leaves_does_not() {
-        for (leaves, waits) in [(false, ms(1_200)), (true, ms(0))] {
-            let mut one = Watcher::new();
-            for boot in 0..15 {
-                one.install(boot * 1_000, Some(incarnation(boot)));
-                if leaves {
-                    one.damping.on_left(incarnation(boot));
-                }
-            }
-            assert_eq!(one.wait(20_000, incarnation(15)), waits);
-            assert_eq!(
-                one.wait(30_000, incarnation(15)),
-                ms(0),
-                "the last incarnation ran for a while"
-            );
-        }
+    fn a_flapping_link_causes_no_wait_with_patient_detection() {
+        let mut one = Watcher::new();
+        one.detection = FailureDetection::Patient;
+        let now = one.flap(100, 2_000);
+        assert_eq!(one.wait(now, member(2)), Duration::ZERO);
     }
 
     #[test]
@@ -484,13 +422,7 @@ mod tests {
     fn a_loss_is_forgotten_after_five_minutes() {
         let mut one = Watcher::new();
         let now = one.flap(100, 2_000);
-        assert_eq!(
-            one.damping.until(member(2), &one.reach),
-            None,
-            "its link is down"
-        );
-        assert_eq!(one.wait(now + 290_000, member(2)), WAIT_MAX);
-        assert_eq!(one.wait(now + 300_000, member(2)), Duration::ZERO);
+        assert_ne!(one.records(now + 290_000, &[member(1)], None), []);
         assert_eq!(one.records(now + 300_000, &[member(1)], None), []);
     }
 
@@ -499,15 +431,10 @@ mod tests {
         let mut one = Watcher::new();
         let now = one.flap(100, 2_000);
         assert_eq!(one.wait(now, member(2)), WAIT_MAX);
-        let records = one.records(now + 20_000, &[member(1), member(3)], None);
-        // Its clock has just begun, and its link to node 2 comes up after its first ring.
+        let records = one.records(now + 15_000, &[member(1), member(3)], None);
+        // Its clock has just begun.
         let mut three = Watcher::new();
-        three.damping.adopt(at(5), &records, true);
-        assert_eq!(three.wait(105, member(2)), ms(9_900));
-        assert_eq!(
-            three.wait(5_000, member(2)),
-            WAIT_MAX,
-            "the link has failed meanwhile"
-        );
+        three.damping.adopt(at(5), &records);
+        assert_eq!(three.wait(105, member(2)), ms(4_900));
     }
 }

@@ -7,7 +7,7 @@ use tracing::debug;
 use super::stuck_token;
 use crate::{
     identity::{Member, NodeId},
-    links::{Destination, FailureDetection, Routing},
+    links::{Destination, Routing},
     mutant,
     ring::{
         cause::{GatherCause, Step},
@@ -102,10 +102,7 @@ impl Gather {
     /// `without` has ended.
     pub(crate) fn new(common: &mut Common, cause: GatherCause, without: Option<Member>) -> Self {
         common.timers.clear();
-        common.reach.on_gather(match common.settings.stall_timeout {
-            Some(_) => FailureDetection::Compatible,
-            None => FailureDetection::Fast,
-        });
+        common.reach.on_gather(common.settings.detection());
         let peers: Vec<_> = common.reach.peers().collect();
         let mut gather = Self {
             began: common.now,

@@ -178,9 +178,7 @@ impl Recovery {
             }
             seq = seq.next();
         }
-        common
-            .damping
-            .adopt(common.now, &self.flaps, !common.formed);
+        common.damping.adopt(common.now, &self.flaps);
         common.tried.clear();
         common.reach.on_installed(&members);
         // A split message stays within one configuration: new members lack its first fragments, so

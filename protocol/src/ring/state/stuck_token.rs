@@ -86,6 +86,12 @@ fn retransmit(common: &mut Common, retransmitter: &mut TokenRetransmitter) {
         retransmitter.resend(common);
         let needed = if common.reach.is_doubtful(successor.node) {
             FAILURES_DOUBTFUL
+        } else if common
+            .damping
+            .is_on_trial(successor, common.now, common.token_timeout())
+        {
+            // It is tried every 20 s. A whole timeout each time would end the others' leases.
+            0
         } else {
             1
         };

@@ -427,18 +427,15 @@ pub(super) fn make_up(known: &Known, input: &mut Input<'_>) -> Vec<u8> {
             entries.dedup_by_key(|entry| entry.member.node);
             let rep = entries.first().map_or(ring.rep, |entry| entry.member.node);
             let record = |_| {
-                let (member, losses, crashes, flags) =
-                    (known.some_member(input), input.u8(), input.u8(), input.u8());
+                let (member, losses, flags) = (known.some_member(input), input.u8(), input.u8());
                 let (is_lost, has_left) = (flags & 1 != 0, flags & 2 != 0);
-                let [age_ms, waited_ms] = [0; 2].map(|_: u8| u32::from(input.u8()) << (flags >> 3));
+                let age_ms = u32::from(input.u8()) << (flags >> 3);
                 FlapRecord {
                     member,
                     losses,
-                    crashes,
                     is_lost,
                     has_left,
                     age_ms,
-                    waited_ms,
                 }
             };
             let flaps = FlapTable {

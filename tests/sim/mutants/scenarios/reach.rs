@@ -115,8 +115,9 @@ pub(crate) fn a_minority_that_comes_and_goes_is_kept_out() {
         world.run_for(away);
     }
     let made = world.most_rings_since(&before, names);
-    assert!(made <= 16, "{made} rings");
-    world.run_until_rings(&[&names], Duration::from_secs(120));
+    // Eight tries while the wait grows, and then one every 20 s. Without damping there are 40 rings.
+    assert!(made <= 2 * (8 + 4), "{made} rings");
+    world.run_until_rings(&[&names], Duration::from_secs(30));
     world.finish();
 }
 

@@ -318,7 +318,7 @@ fn a_stall_during_recovery_excludes_the_end_at_fault() {
 }
 
 #[test]
-fn a_node_that_stalls_the_ring_each_time_it_returns_stays_out_for_minutes() {
+fn a_node_that_stalls_the_ring_each_time_it_returns_is_tried_every_20_s_until_the_repair() {
     for (paths, healthy) in [(Paths::From(0), ["b", "c"]), (Paths::To(1), ["a", "c"])] {
         matrix(seed!(), &[3], |case| {
             let mut world = cluster(case, Options::default());
@@ -333,11 +333,10 @@ fn a_node_that_stalls_the_ring_each_time_it_returns_stays_out_for_minutes() {
                     world.rings()
                 );
             }
-            assert_eq!(
-                world.most_rings_since(&before, healthy),
-                5,
-                "three exclusions, two returns"
-            );
+            let rings = world.most_rings_since(&before, healthy);
+            assert!(rings <= 2 * (1 + 200 / 20), "{rings} rings");
+            world.end_faults();
+            world.run_until_rings(&[case.names()], Duration::from_secs(30));
             world.check_invariants();
         });
     }
@@ -352,8 +351,8 @@ fn two_nodes_between_which_a_message_cannot_pass_stay_apart_most_of_the_time() {
         send_for(&mut world, 1_000, Duration::from_secs(60));
         assert_eq!(
             world.most_rings_since(&before, ["a", "b"]),
-            5,
-            "three splits, two merges"
+            7,
+            "four splits, and merges after 7.5, 20 and 20 s"
         );
         world.end_faults();
         world.finish();

@@ -252,13 +252,15 @@ fn a_thousand_changes_leave_nothing_behind() {
     world.run_until_operational();
     let mut sizes = Vec::new();
     let restarts = short_or(100, 500);
-    for change in 1..=restarts {
+    // By then, the bounded histories of the links are full.
+    let warm_up = 100;
+    for change in 1..=warm_up + restarts {
         // The node is lost and returns: two changes.
         world.crash("c");
         world.run_for(Duration::from_millis(20));
         world.restart("c");
         world.run_until_operational();
-        if change % (restarts / 5) == 0 {
+        if change > warm_up && change % (restarts / 5) == 0 {
             world.run_for(Duration::from_secs(3));
             let executive = world.nodes()[0].executive.as_ref().expect("it runs");
             sizes.push(format!("{executive:#?}").lines().count());

@@ -23,8 +23,7 @@ fn flap(case: &Case, times: u32, away: Duration, together: Duration) -> usize {
         world.run_for(together);
     }
     let made = world.most_rings_since(&before, case.names().iter().copied());
-    // A node that was damped joins again after its links have been stable for a while.
-    world.run_until_rings(&[case.names()], Duration::from_secs(120));
+    world.run_until_rings(&[case.names()], Duration::from_secs(30));
     case.finish(&mut world);
     made
 }
@@ -54,6 +53,8 @@ fn a_link_that_flaps_a_hundred_times_makes_few_rings() {
         .play(|case| {
             let away = case.timing().token_timeout * 2;
             let made = flap(case, 100, away, away);
-            assert!(made <= 2 * 8, "{made} rings");
+            // Once the wait has grown to 20 s, the nodes get one more try after each wait.
+            let tries = 8 + (away * 200).as_secs() as usize / 20;
+            assert!(made <= 2 * tries, "{made} rings");
         });
 }

@@ -173,13 +173,13 @@ fn all_nodes_know_the_same_wait_after_a_rolling_restart_and_a_command_ends_it() 
     let mut world = cluster(seed!());
     flap(&mut world, 9);
     world.run_for(secs(10));
-    let healed = world.now() - secs(10);
+    let lost = world.now() - secs(11);
     for name in &NAMES[1..] {
         restart(&mut world, name);
         world.run_for(secs(1));
         world.run_until_rings(&[&NAMES[1..]], secs(1));
     }
-    let left = (healed + secs(30)).since(world.now());
+    let left = (lost + secs(20)).since(world.now());
     for node in world.nodes() {
         let now = node.clock.local(world.now());
         let damped = node

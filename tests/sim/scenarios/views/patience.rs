@@ -334,3 +334,17 @@ fn a_long_join_interval_does_not_delay_a_rejoin() {
     world.run_until_rings(&[&ALL], Duration::from_secs(2));
     world.finish();
 }
+
+#[test]
+fn a_node_whose_cable_flaps_returns_at_once_each_time() {
+    let mut world = cluster(seed!(), timings()[0]);
+    for _ in 0..20 {
+        world.cut(["c"], REST);
+        world.run_for(Duration::from_secs(8));
+        assert_eq!(world.members_at("a"), REST);
+        world.heal();
+        world.run_until_rings(&[&ALL], Duration::from_secs(4));
+        world.run_for(Duration::from_secs(8));
+    }
+    world.finish();
+}

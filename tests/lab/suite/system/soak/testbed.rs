@@ -33,7 +33,7 @@ pub(super) const GUEST: NodeNumber = 5;
 /// The first token timeout, and the shortest.
 pub(super) const TOKEN_MS: u32 = 1_500;
 
-/// The limit of each wait. Flap damping alone can keep a node out for five minutes.
+/// The limit of each wait.
 const PATIENCE: Duration = Duration::from_secs(420);
 const TICK: Duration = Duration::from_millis(700);
 /// A log is emptied at a checkpoint if it is longer.
