@@ -238,6 +238,11 @@ events! {
         /// The node on which the command was run.
         by: u32,
     },
+    /// An evicted node has returned with its old Pacemaker under diskless sbd. It leaves again.
+    RejoinRefused "rejoin_refused" {
+        /// The node.
+        target: u32,
+    },
     /// The daemon was not scheduled for half of the token timeout, or for a second.
     Paused "paused" {
         /// For how long.
@@ -452,6 +457,7 @@ impl NodeEvent {
             | Self::UnrequestedKeys { peer }
             | Self::AddressTaken { peer } => vec![*peer],
             Self::Admitted { target, .. }
+            | Self::RejoinRefused { target }
             | Self::PauseExpected { target, .. }
             | Self::PauseOver { target, .. }
             | Self::DuplicateNode { target, .. } => vec![*target],

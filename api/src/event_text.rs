@@ -141,6 +141,10 @@ fn sentence(event: &NodeEvent) -> String {
         Admitted { target, by } => {
             format!("an administrator on node {by} ended flap damping for node {target}")
         }
+        RejoinRefused { target } => format!(
+            "node {target} returned after its eviction, and has to be reset by diskless sbd before \
+             it can rejoin"
+        ),
         // corosync's phrase, which administrators search for.
         Paused { late } => format!(
             "corosync main process was not scheduled for {} ms",

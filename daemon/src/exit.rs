@@ -37,6 +37,8 @@ pub(crate) enum Exit {
     Cloned = 32,
     /// The node left the ring, and the service manager must start it again.
     Restart = 33,
+    /// The node was evicted under diskless sbd, which has to reset it.
+    Evicted = 34,
 }
 
 impl Exit {
@@ -48,6 +50,7 @@ impl Exit {
             Self::DuplicateNode => StopCause::DuplicateNode,
             Self::Cloned => StopCause::Cloned,
             Self::Restart => StopCause::Restarts,
+            Self::Evicted => StopCause::Evicted,
             Self::Running => StopCause::PortTaken,
             Self::Failed | Self::Config | Self::Ipc | Self::System => StopCause::Failed,
         };

@@ -9,7 +9,7 @@ use std::{
 };
 
 use api::{NodeEvent, PreviousRun};
-use config::{Config, Diagnostics, FileChoice, Severity};
+use config::{Config, Diagnostics, FileChoice, Severity, sbd::Sbd};
 use protocol::{BootId, RingSeq, ring::Boot};
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use services::{Executive, executive::ConfigureReason};
@@ -186,6 +186,10 @@ fn start(
     let now = clock.now();
     let mut node = Executive::outside(crate::executive_settings::of(&config), boot, now);
     node.set_supervisor(manager.supervisor());
+    // Only now: sbd starts and stops with this daemon, so a later edit of its file is not in use.
+    if Sbd::of_this_machine().is_some_and(|sbd| !sbd.is_diskless) {
+        node.set_sbd_has_disk();
+    }
     node.configure(now, ConfigureReason::Start, entries);
     let system = config.system.clone();
     let mut reload = Reload::new(config);

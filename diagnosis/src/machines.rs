@@ -232,7 +232,10 @@ fn witnessed_exits<'a>(timeline: &Timeline<'a>, losses: &[Loss<'a>]) -> Vec<Symp
     let mut exits = Vec::new();
     for row in timeline.rows() {
         if let NodeEvent::Ring { left, .. } = &row.what {
-            let stop = |&node| Symptom::at(Cause::Stopped, row).on_path(node, node);
+            let stop = |&node| match refusal_before(timeline, row, node) {
+                Some(refusal) => Symptom::at(Cause::Exited, refusal).on_path(node, node),
+                None => Symptom::at(Cause::Stopped, row).on_path(node, node),
+            };
             // A node that was removed from the configuration is not missed.
             let is_missed = |node: &&u32| !timeline.has_left_for_good(row, **node);
             exits.extend(left.iter().filter(is_missed).map(stop));
@@ -248,6 +251,12 @@ fn witnessed_exits<'a>(timeline: &Timeline<'a>, losses: &[Loss<'a>]) -> Vec<Symp
     add(PeerLoss::Crashed, Cause::Crashed);
     add(PeerLoss::Restarted, Cause::Restarted);
     exits
+}
+
+/// The refusal that has made `node` leave, so that this `ring` followed. That was no planned stop.
+fn refusal_before<'a>(timeline: &Timeline<'a>, ring: Row<'_>, node: u32) -> Option<Row<'a>> {
+    let mut refusals = timeline.rows_of(ring.node, Kind::RejoinRefused);
+    refusals.find(|row| row.subjects() == [node] && (row.at..row.at + RECONNECT).contains(&ring.at))
 }
 
 /// Whether a witnessed exit is neither `known` already, nor contradicted by the node's own log.

@@ -156,6 +156,12 @@ impl Cpg {
         DlmUse::of(self.node.get(), members)
     }
 
+    /// Whether a process on this node is a member of the group.
+    pub(crate) fn has_local_member(&self, name: &[u8]) -> bool {
+        let group = self.groups.group(name);
+        group.is_some_and(|group| group.members().any(|member| member.node == self.node))
+    }
+
     /// Adds a client that has connected.
     pub(crate) fn connect(&mut self, client: ClientId, caller: Caller) {
         self.connections.insert(client, Connection::new(caller));

@@ -38,6 +38,7 @@ use crate::{
         view::QuorumView,
     },
     quorum::Quorum,
+    self_fencing::{SBD_GROUP, SelfFencing},
     sessions::{QuorumFacts, Sessions},
     votequorum::{self, InstalledRing, VoteExchange, VoteOutcome, Votequorum},
 };
@@ -46,6 +47,7 @@ use crate::{
 /// input for one service goes to that service directly.
 #[derive(Debug)]
 pub(crate) struct Services {
+    node: NodeId,
     pub(crate) admin: Admin,
     pub(crate) admission: Admission,
     pub(crate) barrier: Barrier,
@@ -56,6 +58,7 @@ pub(crate) struct Services {
     evs: Evs,
     pub(crate) queries: Queries,
     quorum: Quorum,
+    pub(crate) self_fencing: SelfFencing,
     pub(crate) sessions: Sessions,
     /// The quorum provider, if one is configured.
     pub(crate) votequorum: Option<Votequorum>,
@@ -72,6 +75,7 @@ impl Services {
         absence_max: Duration,
     ) -> Self {
         Self {
+            node: this.node,
             admin: Admin::new(&settings.links),
             changes: Changes::new(settings),
             admission: Admission::new(settings.accounts),
@@ -82,6 +86,7 @@ impl Services {
             evs: Evs::new(this.node),
             queries: Queries::new(this.node),
             quorum: Quorum::new(settings.quorum.is_some()),
+            self_fencing: SelfFencing::default(),
             sessions: Sessions::new(this),
             votequorum: Votequorum::new(settings, this, absence_max),
             dropped: DroppedMessages::default(),
@@ -127,6 +132,10 @@ impl Services {
         self.cmap.handle_ring(ring.members);
         self.queries.enter(ring.members, out);
         let mut parts = Vec::new();
+        parts.extend(
+            self.standing(now)
+                .map(|part| (SyncService::SelfFencing, part)),
+        );
         if let Some(votequorum) = &mut self.votequorum {
             parts.push((
                 SyncService::Votequorum,
@@ -147,9 +156,55 @@ impl Services {
         self.barrier.start_deadline(now);
     }
 
+    /// Whether sbd watches this daemon, and may have no disk.
+    pub(crate) fn has_diskless_sbd(&self) -> bool {
+        !self.self_fencing.sbd_has_disk && self.cpg.has_local_member(SBD_GROUP)
+    }
+
+    /// Whether resources may run here that only a reset by diskless sbd would stop in time.
+    fn relies_on_self_fencing(&self) -> bool {
+        self.has_diskless_sbd() && self.cfg.trackers() > 0 && self.self_fencing.has_had_quorum()
+    }
+
+    /// After a long pause, sbd has been counting down for a while. Any sign of life would make it
+    /// start again, and finish later than the other nodes assume.
+    fn must_not_reassure_sbd(&self) -> bool {
+        self.self_fencing.is_back_from_pause && self.relies_on_self_fencing()
+    }
+
+    fn standing(&self, now: Instant) -> Option<bytes::Bytes> {
+        if !self.relies_on_self_fencing() {
+            return None;
+        }
+        let side = self.barrier.survivors();
+        let is_quorate = self.votequorum.as_ref()?.is_quorate_with(now, side);
+        self.self_fencing.report(is_quorate.then_some(side))
+    }
+
+    fn on_standing(&mut self, sender: NodeId, data: &[u8], out: &mut Outbox) {
+        for node in self.self_fencing.stage(sender, data) {
+            if !self.barrier.refuse(node) {
+                continue;
+            }
+            if node == self.node {
+                self.fence_self(out);
+            } else {
+                out.event(api::NodeEvent::RejoinRefused { target: node.get() });
+            }
+        }
+    }
+
+    fn fence_self(&mut self, out: &mut Outbox) {
+        // At once, because sbd would take a change of its group for a sign of life.
+        self.cpg.shut_down(out);
+        out.effect(Effect::Evicted);
+        out.push(Action::Leave);
+    }
+
     fn interrupt(&mut self, now: Instant, out: &mut Outbox) {
         self.changes.interrupt(out);
         self.cpg.abort_sync();
+        self.self_fencing.abort_sync();
         if let Some(votequorum) = &mut self.votequorum {
             votequorum.interrupt(now);
         }
@@ -385,6 +440,11 @@ impl Services {
             Request::Quorum(request) => {
                 let view = self.view(now);
                 self.quorum.handle_request(client, request, &view, out);
+            }
+            Request::Votequorum(ipc::message::votequorum::Request::GetInfo { .. })
+                if self.must_not_reassure_sbd() =>
+            {
+                out.reply(client, Reply::Refused(CsError::TryAgain));
             }
             Request::Votequorum(request) => match &mut self.votequorum {
                 Some(votequorum) => {
@@ -770,6 +830,11 @@ impl Services {
             .handle_votes(vote_state(self.votequorum.as_ref()));
         let is_held = self.votequorum.as_ref().is_some_and(Votequorum::holds_view);
         if !is_held && let Some(completion) = self.barrier.finish() {
+            let outcome = self.votes().map(VoteExchange::outcome);
+            if self.must_not_reassure_sbd() && outcome == Some(VoteOutcome::TooFew) {
+                self.fence_self(out);
+            }
+            self.self_fencing.is_back_from_pause = false;
             // Clients learn the members first, and then whether they have quorum.
             self.quorum.activate(&completion, out);
             self.publish_quorum(announced, out);
@@ -792,6 +857,8 @@ impl Services {
         };
         if let Some(view) = announced {
             self.quorum.announce(&view, out);
+            self.self_fencing
+                .handle_view(&view, self.cfg.trackers() > 0);
             if !view.is_quorate {
                 self.sessions.handle_quorum_loss();
             }
@@ -810,6 +877,7 @@ impl Services {
                 (SyncService::Votequorum, Some(votequorum)) => votequorum.stage(now, sender, &data),
                 (SyncService::Votequorum, None) => {}
                 (SyncService::Sessions, _) => self.sessions.stage(sender, &data),
+                (SyncService::SelfFencing, _) => self.on_standing(sender, &data, out),
             },
             SyncOutput::Completed(completion) => self.on_sync_completed(now, &completion, out),
             SyncOutput::Dropped => out.effect(Effect::Killed {
@@ -841,6 +909,9 @@ impl Services {
         };
         votequorum.store_tokens(tokens, out);
         let mut counted = votequorum.complete_sync(now, completion, out);
+        if self.self_fencing.would_evict(&completion.members) {
+            votequorum.await_stragglers();
+        }
         let votes = vote_state(Some(votequorum));
         let has_ended = |member| votequorum.has_ended(member);
         self.sessions

@@ -226,6 +226,17 @@ impl Executive {
         self.services.admin.set_supervisor(supervisor);
     }
 
+    /// Declares that sbd on this machine has a disk. Otherwise an sbd that connects is assumed to
+    /// have none.
+    pub fn set_sbd_has_disk(&mut self) {
+        self.services.self_fencing.sbd_has_disk = true;
+    }
+
+    /// Whether sbd watches this daemon, and may have no disk.
+    pub fn has_diskless_sbd(&self) -> bool {
+        self.services.has_diskless_sbd()
+    }
+
     /// Submits what earlier incarnations of this node have stored. `ring_seq` replaces that of
     /// [`Boot`].
     pub fn restore(&mut self, now: Instant, ring_seq: RingSeq, votes: VoteHistory) -> Restored {
@@ -815,6 +826,7 @@ impl Executive {
             self.ring.handle_pause(now);
             self.away =
                 !self.ring.is_operational() && self.services.barrier.configuration().is_some();
+            self.services.self_fencing.is_back_from_pause |= self.away;
         }
         self.run_until_idle(now);
     }
@@ -1019,8 +1031,18 @@ impl Executive {
         self.send_queue.on_configuration();
         match configuration {
             Configuration::Transitional { old, members, .. } => {
+                let contributors = self.services.barrier.contributors();
                 self.services
                     .handle_transitional(now, old, &members, &mut self.out);
+                // A node that leaves during the sync cannot give up its lease by an ordered
+                // message. Without this, delivery would wait until that lease has expired.
+                for member in contributors {
+                    if let Some(votequorum) = &mut self.services.votequorum
+                        && self.ring.has_departed(member)
+                    {
+                        votequorum.handle_ended(now, member, &mut self.out);
+                    }
+                }
             }
             Configuration::Regular { ring, members } => {
                 self.out

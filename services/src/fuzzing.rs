@@ -14,6 +14,13 @@ pub use crate::{
 /// Decodes `vote_report` and `change`, and applies the change to the vote report.
 pub fn votes(vote_report: &[u8], change: &[u8]) {
     crate::votequorum::fuzzing::lease_inquiry(change);
+    let mut self_fencing = crate::self_fencing::SelfFencing::default();
+    for (node, standing) in (1..)
+        .filter_map(protocol::NodeId::new)
+        .zip([vote_report, change])
+    {
+        self_fencing.stage(node, standing);
+    }
     crate::votequorum::fuzzing::change(crate::votequorum::fuzzing::part(vote_report), change);
 }
 

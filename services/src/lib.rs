@@ -31,6 +31,7 @@ pub mod executive;
 pub mod fuzzing;
 mod node;
 mod quorum;
+mod self_fencing;
 mod sessions;
 pub mod text;
 mod votequorum;

@@ -357,6 +357,11 @@ impl Votequorum {
         }
     }
 
+    /// Makes the ring whose sync was just completed wait for absent nodes before it regains quorum.
+    pub(crate) fn await_stragglers(&mut self) {
+        self.gate.await_stragglers();
+    }
+
     /// Lets the gate act on the votes of a new ring.
     pub(crate) fn decide_view(
         &mut self,
@@ -598,6 +603,17 @@ impl Votequorum {
     /// The answer to a client that asks now.
     pub(crate) fn view(&self, now: Instant) -> QuorumView {
         self.gate.view(now)
+    }
+
+    /// Whether this node has quorum, and would keep it with these members alone. The lease does not
+    /// show that, because a machine's clock may not count a pause.
+    pub(crate) fn is_quorate_with(&self, now: Instant, side: &[Member]) -> bool {
+        let Some(votes) = self.votes.node().vote_state() else {
+            return false;
+        };
+        let is_on_side = |node| side.iter().any(|member| member.node.get() == node);
+        let tally = votes.tally().only(|member| is_on_side(member.node));
+        self.view(now).is_quorate && tally.verdict().may_have_quorum()
     }
 
     /// Whether clients must not be told of the installed ring yet.

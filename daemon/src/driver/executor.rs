@@ -187,8 +187,9 @@ impl<'a> Executor<'a> {
             }
             Effect::Restart => {
                 info!("leaving the ring to restart, as requested by corosyncctl restart");
-                self.shutdown.restart_after_leaving();
+                self.shutdown.exit_after_leaving(Exit::Restart);
             }
+            Effect::Evicted => self.shutdown.exit_after_leaving(Exit::Evicted),
             Effect::RestartByAgent => {
                 info!(
                     "asking corosync-restart.service to restart this daemon, as requested by \

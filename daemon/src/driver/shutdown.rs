@@ -14,8 +14,8 @@ pub(super) struct Shutdown {
     deadline: Option<Instant>,
     /// SIGTERM, SIGINT or SIGQUIT was received.
     was_signalled: bool,
-    /// The service manager must start the daemon again after the node has left.
-    restarts: bool,
+    /// The status after the node has left, unless that was an ordinary stop.
+    after_leaving: Option<Exit>,
     exit: Option<Exit>,
 }
 
@@ -54,8 +54,8 @@ impl Shutdown {
         }
     }
 
-    pub(super) fn restart_after_leaving(&mut self) {
-        self.restarts = true;
+    pub(super) fn exit_after_leaving(&mut self, exit: Exit) {
+        self.after_leaving = Some(exit);
     }
 
     /// The node has started to leave the ring.
@@ -65,11 +65,8 @@ impl Shutdown {
 
     /// The node has left the ring.
     pub(super) fn on_left(&mut self) {
-        self.exit.get_or_insert(if self.restarts {
-            Exit::Restart
-        } else {
-            Exit::Done
-        });
+        self.exit
+            .get_or_insert(self.after_leaving.unwrap_or(Exit::Done));
     }
 
     /// Gives up leaving the ring if that takes too long.

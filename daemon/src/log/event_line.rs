@@ -88,7 +88,10 @@ fn level(event: &NodeEvent) -> Level {
         NodeEvent::InvitationReused { .. }
         | NodeEvent::UnrequestedKeys { .. }
         | NodeEvent::Copied => Level::ERROR,
-        NodeEvent::Stopped { cause, .. } if *cause == StopCause::DuplicateNode => Level::ERROR,
+        NodeEvent::Stopped {
+            cause: StopCause::DuplicateNode | StopCause::Evicted,
+            ..
+        } => Level::ERROR,
         NodeEvent::PeerDown { cause, .. } if *cause == PeerLoss::BaseSizeLost => Level::WARN,
         // The error that ends a daemon has its own line, and the ring adapts to a path MTU.
         NodeEvent::Stopped { .. } | NodeEvent::PathMtu { .. } => Level::INFO,

@@ -102,6 +102,7 @@ pub(crate) const fn message_id(kind: EventKind) -> &'static str {
         EventKind::DeliveryStalled => "1f7c3a90d5b84e26b0e4c8a35d9f6172",
         EventKind::Damped => "6e0d5c93b1f74a28a4c7f2185be93d06",
         EventKind::Admitted => "92f8a4176cd04be3b5092e7ac61f84d5",
+        EventKind::RejoinRefused => "c41e7b0a93d6485fa2b85d17e06c39f4",
         EventKind::Paused => "7ab40720fca14942b494d7ebbaa63227",
         EventKind::PauseExpected => "e223a486ff664f79b5d706160b5799fa",
         EventKind::PauseOver => "be7c9b91e38e4869898883c412629490",

@@ -132,6 +132,7 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
             target: node,
             by: node,
         },
+        NodeEvent::RejoinRefused { target: node },
         NodeEvent::Paused { late: time },
         NodeEvent::PauseExpected {
             target: node,

@@ -237,6 +237,8 @@ fn as_reported(timeline: &Timeline<'_>, group: &Group<'_>, problem: &mut Problem
     problem.text = match group.cause() {
         // These sentences name their nodes.
         Duplicate | ReloadRefused | QuorumForced => text,
+        // Only the refusal of a rejoin reports an exit without its reason.
+        Exited if group.detail() == Detail::None => text,
         _ => format!("{}: {text}", timeline.names.list(&group.nodes)),
     };
     match group.cause() {

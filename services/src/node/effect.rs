@@ -374,6 +374,9 @@ pub enum Effect {
     /// The node is leaving, because a client has requested that it restarts. When it has left, exit
     /// so that the service manager starts the daemon again.
     Restart,
+    /// The node is leaving, because the others may be waiting for diskless sbd to reset it. When it
+    /// has left, exit with a failure.
+    Evicted,
     /// A client has requested that the node restarts: ask the agent to do that, and keep running.
     RestartByAgent,
     /// Exit immediately, without leaving the ring: a client on another node has requested it.

@@ -67,15 +67,17 @@ pub(crate) enum SyncService {
     Cpg = 2,
     Votequorum = 5,
     Sessions = 16,
+    SelfFencing = 17,
 }
 
 impl SyncService {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 6] = [
         Self::Cmap,
         Self::Cfg,
         Self::Cpg,
         Self::Votequorum,
         Self::Sessions,
+        Self::SelfFencing,
     ];
 }
 
@@ -169,7 +171,15 @@ struct Contribution {
     /// The service of the last part.
     last: Option<SyncService>,
     void: bool,
-    done: bool,
+    state: ContributionState,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum ContributionState {
+    Sending,
+    Done,
+    /// The member has to leave the ring, which aborts the round. If it stays, it misses the deadline.
+    Refused,
 }
 
 impl Barrier {
@@ -236,6 +246,14 @@ impl Barrier {
         };
     }
 
+    /// The members of the round, while they are sending their contributions.
+    pub(crate) fn contributors(&self) -> Vec<Member> {
+        match &self.phase {
+            SyncPhase::Running(round) => round.progress.iter().map(|it| it.member).collect(),
+            _ => Vec::new(),
+        }
+    }
+
     pub(crate) fn survivors(&self) -> &[Member] {
         &self.survivors
     }
@@ -266,6 +284,19 @@ impl Barrier {
             services,
             progress,
         });
+    }
+
+    /// Keeps the round from completing with this member. All members call this at the same position
+    /// in the total order. Returns whether that is news.
+    pub(crate) fn refuse(&mut self, node: NodeId) -> bool {
+        let SyncPhase::Running(round) = &mut self.phase else {
+            return false;
+        };
+        let Some(progress) = round.progress.iter_mut().find(|it| it.member.node == node) else {
+            return false;
+        };
+        std::mem::replace(&mut progress.state, ContributionState::Refused)
+            != ContributionState::Refused
     }
 
     /// Limits the phase that has just begun. What the members owe in it is overdue from `start` on.
@@ -351,7 +382,7 @@ impl Barrier {
             }
         }
         let step = round.handle_frame(sender, frame);
-        let done = |progress: &Contribution| progress.done;
+        let done = |progress: &Contribution| progress.is_done();
         let mut is_complete = round.progress.iter().all(done);
         if mutant!(BarrierEndsEarly) {
             is_complete = round.progress.iter().any(done);
@@ -370,7 +401,7 @@ impl SyncRound {
         let Some(progress) = self
             .progress
             .iter_mut()
-            .find(|p| p.member.node == sender && !p.done)
+            .find(|p| p.member.node == sender && p.state == ContributionState::Sending)
         else {
             return SyncOutput::Nothing;
         };
@@ -390,7 +421,7 @@ impl SyncRound {
             }
             SyncMessage::Done { count } => {
                 progress.void |= count != progress.parts;
-                progress.done = true;
+                progress.state = ContributionState::Done;
                 SyncOutput::Nothing
             }
             SyncMessage::PartsReminder { .. } | SyncMessage::VotesReminder { .. } => {
@@ -404,7 +435,7 @@ impl SyncRound {
     fn awaited(&self) -> impl Iterator<Item = (NodeId, SyncService)> {
         self.progress
             .iter()
-            .filter(|progress| !progress.done)
+            .filter(|progress| !progress.is_done())
             .map(|progress| {
                 let next = match progress.last {
                     None => self.services.first(),
@@ -431,8 +462,12 @@ impl SyncRound {
                  in the ring, stop corosync there"
             );
         }
-        for progress in self.progress.iter_mut().filter(|progress| !progress.done) {
-            progress.done = true;
+        for progress in self
+            .progress
+            .iter_mut()
+            .filter(|progress| !progress.is_done())
+        {
+            progress.state = ContributionState::Done;
             progress.void = true;
         }
     }
@@ -463,13 +498,17 @@ impl SyncRound {
 }
 
 impl Contribution {
+    fn is_done(&self) -> bool {
+        self.state == ContributionState::Done
+    }
+
     fn new(member: Member) -> Self {
         Self {
             member,
             parts: 0,
             last: None,
             void: false,
-            done: false,
+            state: ContributionState::Sending,
         }
     }
 }

@@ -58,7 +58,21 @@ pub(super) struct ViewGate {
     absence_max: Duration,
     /// `quorum.lease`: whether the members wait for the leases of lost nodes.
     respects_leases: bool,
+    stragglers: StragglerWait,
 }
+
+/// After a dead switch, the paths do not all return at the same moment. Under diskless sbd, the
+/// first nodes that regain quorum would condemn the others to a reset. So they wait a little.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum StragglerWait {
+    Unneeded,
+    /// It begins when the ring has enough votes, unless this node still has quorum then.
+    Pending,
+    Until(Instant),
+}
+
+/// ARP retries once a second, and a merge over a link that has just failed can take 3 s.
+const STRAGGLER_WAIT: Duration = Duration::from_secs(4);
 
 /// How far the installed ring has come. After the sync, all members change state at the same
 /// position in the total order.
@@ -82,8 +96,8 @@ enum GateState {
 struct NextView {
     ring: RingId,
     view: View,
-    /// Some member had a valid lease when the sync began.
-    replaces_quorate_view: bool,
+    /// Some member had a valid lease when the sync began, or the ring waits for stragglers.
+    is_held_during_wait: bool,
     wait: LeaseWait,
 }
 
@@ -130,6 +144,7 @@ impl ViewGate {
             holders: LeaseHolders::default(),
             absence_max,
             respects_leases: settings.lease,
+            stragglers: StragglerWait::Unneeded,
         }
     }
 
@@ -274,7 +289,7 @@ impl ViewGate {
         self.state = GateState::AwaitingDevice(NextView {
             ring: completion.ring,
             view,
-            replaces_quorate_view,
+            is_held_during_wait: replaces_quorate_view,
             wait: if has_lost_holder {
                 LeaseWait::Idle
             } else {
@@ -282,6 +297,18 @@ impl ViewGate {
             },
         });
         self.holders.unite(now, &completion.members, received);
+        self.stragglers = StragglerWait::Unneeded;
+    }
+
+    /// See [`StragglerWait`]. All members call this after the same sync.
+    pub(super) fn await_stragglers(&mut self) {
+        self.stragglers = StragglerWait::Pending;
+        if let GateState::AwaitingDevice(next) = &mut self.state {
+            next.wait = LeaseWait::Idle;
+            // Pacemaker must see one merge. A second one during its election can delay that for
+            // longer than sbd waits.
+            next.is_held_during_wait = true;
+        }
     }
 
     /// Acts on the votes of the installed ring. `before`: the outcome that it has acted on so far.
@@ -349,7 +376,7 @@ impl ViewGate {
             // With the new members and the old quorum, pacemaker would fence the other half from
             // both sides.
             GateState::AwaitingDevice(next)
-        } else if must_wait && next.replaces_quorate_view {
+        } else if must_wait && next.is_held_during_wait {
             // With the new members and no quorum, pacemaker would stop all resources.
             GateState::AwaitingLeases(next)
         } else {
@@ -432,8 +459,16 @@ impl ViewGate {
         if matches!(self.state.wait(), LeaseWait::Told | LeaseWait::Over) {
             return;
         }
+        let regains_quorum = self.lease.is_delayed() && !self.lease.is_held();
+        if regains_quorum && self.stragglers == StragglerWait::Pending {
+            self.stragglers = StragglerWait::Until(now + STRAGGLER_WAIT);
+        }
         let wait = if !self.lease.is_delayed() {
             LeaseWait::Idle
+        } else if let StragglerWait::Until(again) = self.stragglers
+            && now < again
+        {
+            LeaseWait::Asking { again }
         } else if self.respects_leases
             && let Some(until) = self.holders.expire_at(now)
         {

@@ -6,6 +6,7 @@ mod cmap;
 mod events;
 mod moves;
 mod removal;
+mod self_fencing;
 
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 

@@ -463,6 +463,7 @@ impl World {
                 // No simulated test stops a node by a command.
                 Effect::File(FileRequest::DropCheck(_))
                 | Effect::ReopenLogs
+                | Effect::Evicted
                 | Effect::Restart
                 | Effect::RestartByAgent => {}
                 // No simulated client collects histories, and events were handled above.

@@ -1,0 +1,199 @@
+//! Nodes with Pacemaker and diskless sbd: an evicted one exits, and all others merge.
+
+use ipc::message::votequorum;
+use sim::world::Timing;
+
+use super::*;
+
+const SBD: u64 = 1;
+const SBD_VOTES: ClientId = ClientId(2);
+const PACEMAKER: ClientId = ClientId(3);
+const SETTLED: Duration = Duration::from_secs(5);
+
+fn cluster(nodes: u32) -> Net {
+    let mut net = Net::of(nodes, patient);
+    net.run_for(Duration::from_secs(2));
+    for node in 1..=nodes {
+        start_clients(&mut net, node);
+    }
+    net.run_for(SETTLED);
+    net.effects.values_mut().for_each(Vec::clear);
+    net
+}
+
+fn patient(node: u32, nodes: u32) -> ExecutiveSettings {
+    let timing = Timing::compatible(Duration::from_millis(3_650));
+    let mut settings = voting(node, nodes, timing.token_timeout);
+    settings.ring.token_retransmit = timing.token_retransmit;
+    settings.ring.token_hold = timing.token_hold;
+    settings.ring.consensus = timing.consensus;
+    settings.links.peer_timeout = timing.peer_timeout;
+    settings.links.detection = timing.detection;
+    settings
+}
+
+fn start_clients(net: &mut Net, node: u32) {
+    let mut request = join();
+    if let cpg::Request::Join { group, .. } = &mut request {
+        *group = Some(cpg::GroupName::new(b"sbd:cluster\0").expect("a short name"));
+    }
+    net.connect(node, SBD);
+    net.ask(node, SBD, request);
+    net.with(node, |executive, now| {
+        for (client, service) in [(SBD_VOTES, Service::Votequorum), (PACEMAKER, Service::Cfg)] {
+            let joined = ClientChange::Joined(service, ClientProcess::ROOT);
+            executive.handle_client(now, client, joined);
+        }
+        let track = cfg::Request::TrackStart { flags: 0 };
+        executive.handle_request(now, PACEMAKER, Request::Cfg(track));
+    });
+}
+
+fn cut(net: &mut Net, nodes: &[u32], ms: u64) {
+    nodes.iter().for_each(|&node| net.isolate(node));
+    net.run_for(Duration::from_millis(ms));
+    net.world.heal();
+    net.run_for(SETTLED);
+}
+
+fn evicted(net: &Net) -> Vec<u32> {
+    let is_evicted = |node: &u32| {
+        net.effects[node]
+            .iter()
+            .any(|it| matches!(it, Effect::Evicted))
+    };
+    net.running().into_iter().filter(is_evicted).collect()
+}
+
+/// The size of sbd's group after each of its changes.
+fn group_sizes(net: &mut Net, node: u32) -> Vec<usize> {
+    let size = |event| match event {
+        cpg::Event::ConfigurationChange { members, .. } => Some(members.len()),
+        _ => None,
+    };
+    net.heard(node).into_iter().filter_map(size).collect()
+}
+
+fn assert_whole(net: &Net, case: &str) {
+    assert_eq!(evicted(net), [0; 0], "{case}");
+    for node in net.running() {
+        let view = net.executive(node).state(net.now()).view;
+        assert!(
+            view.is_quorate && view.members == net.running(),
+            "{case}: {view:?}"
+        );
+    }
+}
+
+/// Milliseconds, in small steps around the timeout.
+fn lengths() -> impl Iterator<Item = u64> {
+    (6_900..8_000).step_by(37).chain([9_000, 12_000, 60_000])
+}
+
+#[test]
+fn the_others_never_see_a_node_return_that_they_have_lost() {
+    for ms in lengths() {
+        for (victim, is_pause) in [(1, false), (3, false), (1, true), (3, true)] {
+            let case = format!("node {victim}, {ms} ms, pause: {is_pause}");
+            let mut net = cluster(3);
+            if is_pause {
+                net.pause(victim, Duration::from_millis(ms));
+                net.run_for(SETTLED);
+            } else {
+                cut(&mut net, &[victim], ms);
+            }
+            let evicted = evicted(&net);
+            let sizes = group_sizes(&mut net, 2);
+            if sizes.is_empty() {
+                assert_whole(&net, &case);
+            } else {
+                assert_eq!((sizes, evicted), (vec![2], vec![victim]), "{case}");
+            }
+            let is_gap = |(node, event): &(u32, NodeEvent)| {
+                *node != victim && matches!(event, NodeEvent::QuorumLost(_))
+            };
+            assert!(!net.events.iter().any(is_gap), "{case}");
+            assert!(net.executive(2).is_synchronised(), "{case}");
+        }
+    }
+}
+
+#[test]
+fn all_nodes_merge_after_a_dead_switch() {
+    for nodes in [3, 4] {
+        for ms in lengths() {
+            let mut net = cluster(nodes);
+            cut(&mut net, &Vec::from_iter(1..=nodes), ms);
+            assert_whole(&net, &format!("{nodes} nodes, {ms} ms"));
+        }
+    }
+}
+
+#[test]
+fn the_first_nodes_after_a_dead_switch_wait_a_little_for_the_last() {
+    for late_ms in [300, 1_000, 3_000, 6_000] {
+        let mut net = cluster(3);
+        (1..=3).for_each(|node| net.isolate(node));
+        net.run_for(Duration::from_secs(10));
+        net.world.heal();
+        cut(&mut net, &[3], late_ms);
+        if late_ms <= 3_000 {
+            assert_whole(&net, &format!("{late_ms} ms late"));
+            assert_eq!(group_sizes(&mut net, 1), [1, 3], "one split, one merge");
+        } else {
+            assert_eq!(evicted(&net), [3]);
+        }
+    }
+}
+
+#[test]
+fn an_eviction_stands_after_a_second_failure_and_a_new_incarnation_is_admitted() {
+    let mut net = cluster(3);
+    net.isolate(3);
+    net.run_for(Duration::from_secs(9));
+    net.crash(2);
+    cut(&mut net, &[3], 9_000);
+    assert_eq!(evicted(&net), [3]);
+
+    net.start(3, patient(3, 3));
+    net.run_for(SETTLED * 3);
+    assert_whole(&net, "after the reset");
+}
+
+#[test]
+fn a_paused_node_gives_sbd_no_sign_of_life_if_it_finds_no_quorum() {
+    let mut net = cluster(3);
+    net.isolate(3);
+    net.pause(3, Duration::from_secs(9));
+    net.with(3, |executive, now| {
+        let request = votequorum::Request::GetInfo { nodeid: 0 };
+        executive.handle_request(now, SBD_VOTES, Request::Votequorum(request));
+    });
+    let is_refusal = |effect: &Effect| {
+        matches!(
+            effect,
+            Effect::Reply {
+                reply: Reply::Refused(CsError::TryAgain),
+                ..
+            }
+        )
+    };
+    assert!(net.effects[&3].iter().any(is_refusal));
+    net.run_for(SETTLED * 2);
+    assert_eq!(evicted(&net), [3]);
+    assert_eq!(group_sizes(&mut net, 3), [0; 0]);
+}
+
+#[test]
+fn a_node_merges_if_sbd_has_a_disk_or_either_program_is_absent() {
+    for absent in [None, Some(ClientId(SBD)), Some(PACEMAKER)] {
+        let mut net = cluster(3);
+        net.with(3, |executive, now| match absent {
+            Some(client) => executive.handle_client(now, client, ClientChange::Gone),
+            None => executive.set_sbd_has_disk(),
+        });
+        net.run_for(SETTLED);
+        cut(&mut net, &[3], 9_000);
+        assert_whole(&net, &format!("{absent:?}"));
+    }
+}
