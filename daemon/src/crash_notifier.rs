@@ -64,7 +64,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(300);
 pub(crate) struct CrashNotifier {
     /// The socket to the process. `None` if there is no process.
     socket: Option<OwnedFd>,
-    /// The process has just been started.
+    /// The process has just been started, or its notice is suspended.
     wants_notice: bool,
     /// The socket of each process that the thread starts.
     started: mpsc::Receiver<OwnedFd>,
@@ -109,7 +109,7 @@ impl CrashNotifier {
         true
     }
 
-    /// Whether the process has no notice because it was started after the last one.
+    /// Whether the process lacks a notice.
     pub(crate) fn wants_notice(&self) -> bool {
         self.wants_notice
     }
@@ -124,6 +124,13 @@ impl CrashNotifier {
     /// Makes the crash notifier send nothing when the daemon exits.
     pub(crate) fn withdraw(&mut self) {
         self.tell(&[END]);
+    }
+
+    /// The same until the next [`keep`](Self::keep), which is then wanted at once.
+    pub(crate) fn suspend(&mut self) {
+        if !std::mem::replace(&mut self.wants_notice, true) {
+            self.withdraw();
+        }
     }
 
     fn tell(&mut self, message: &[u8]) {

@@ -275,7 +275,11 @@ impl<'a> Executor<'a> {
 
     /// Gives the crash notifier a new notice if the current one is outdated.
     pub(super) fn refresh_crash_notice(&mut self) {
-        if self.node.wants_crash_notice() || self.io.crash_notifier.wants_notice() {
+        // Under diskless sbd, a notice would start the others' wait for a reset. Their timeout is
+        // the margin that sbd has with corosync.
+        if self.node.has_diskless_sbd() {
+            self.io.crash_notifier.suspend();
+        } else if self.node.wants_crash_notice() || self.io.crash_notifier.wants_notice() {
             let notice = self.node.crash_notice(cluster_key::salt());
             let bound = self.io.network.sockets.wanted();
             self.io.crash_notifier.keep(&notice, bound);

@@ -147,6 +147,10 @@ impl Setup {
         }
         if self.fencing != Fencing::Power {
             machines.run_on(&all, CONFINE_SBD);
+            // The daemon reads sbd's settings when it starts.
+            if self.fencing == Fencing::SbdWithDisk {
+                machines.run_on(&nodes, "systemctl stop corosync");
+            }
             machines.run_on(&all, "systemctl enable sbd");
         }
         machines.run_on(

@@ -143,8 +143,11 @@ fn run(setup: Setup, faults: &[TransientFault]) {
             .measure(&mut testbed)
             .unwrap_or_else(|violation| panic!("{setup}: before {fault}: {violation}"));
         record(setup, fault, cost);
-        if setup.flavour == Flavour::Ours && cost > cost_max(setup, fault) {
+        let is_too_costly = setup.flavour == Flavour::Ours && cost > cost_max(setup, fault);
+        if is_too_costly || cost >= FaultCost::HealthyNode {
             testbed.machines.keep_logs(&format!(".{fault}"));
+        }
+        if is_too_costly {
             too_costly.push(format!("{fault}: {cost:?}"));
         }
         if cost < FaultCost::NoRecovery {
@@ -186,6 +189,6 @@ fn parse(list: &str) -> Vec<TransientFault> {
 
 /// In seconds. corosync gives up its ring after 3.65, and sbd's watchdog expires after 5. A node is
 /// evicted after 7.3 to 8, resets itself up to 10 later, and is then taken for fenced.
-pub(super) const LENGTHS: [f64; 12] = [
+const LENGTHS: [f64; 12] = [
     0.5, 2.0, 4.0, 5.5, 7.0, 7.5, 8.0, 9.0, 10.5, 13.0, 17.0, 20.0,
 ];
