@@ -14,23 +14,35 @@ pub struct Sbd {
     pub is_diskless: bool,
 }
 
-const ENABLED: &str = "/etc/systemd/system/corosync.service.requires/sbd.service";
+/// Each of these links makes sbd start.
+const ENABLED: [&str; 3] = [
+    "/etc/systemd/system/corosync.service.requires/sbd.service",
+    "/etc/systemd/system/pacemaker.service.requires/sbd.service",
+    "/etc/systemd/system/multi-user.target.wants/sbd.service",
+];
+/// It exists while sbd runs, however that was started. The confined daemon does not see it.
+const PID_FILE: &str = "/run/sbd.pid";
+/// Ordinary stalls of a virtual machine or a switch last this long.
+const COMMON_STALL: Duration = Duration::from_secs(2);
 const FILES: [&str; 2] = ["/etc/default/sbd", "/etc/sysconfig/sbd"];
 const DEFAULT_WATCHDOG: Duration = Duration::from_secs(5);
 /// sbd feeds the watchdog until a watcher has been silent for 4 s, and looks once a second.
 const REACTION: Duration = Duration::from_secs(5);
 
 impl Sbd {
-    /// `None` if its unit is not enabled, or systemd does not run. Blocks on the disk.
+    /// `None` if sbd is neither enabled nor running, or systemd does not run. If its settings
+    /// cannot be read, it counts as diskless, which is the safe assumption. Blocks on the disk.
     pub fn of_this_machine() -> Option<Self> {
         // Of systemd's files in /run, the confined daemon sees this one.
-        if !Path::new("/run/systemd/notify").exists() || !Path::new(ENABLED).is_symlink() {
+        let has_systemd = Path::new("/run/systemd/notify").exists();
+        let is_enabled = ENABLED.iter().any(|link| Path::new(link).is_symlink());
+        if !(has_systemd && (is_enabled || Path::new(PID_FILE).exists())) {
             return None;
         }
-        FILES
+        let text = FILES
             .iter()
-            .find_map(|path| read_text(Path::new(path)).ok())
-            .map(|text| Self::parse(&text))
+            .find_map(|path| read_text(Path::new(path)).ok());
+        Some(Self::parse(&text.unwrap_or_default()))
     }
 
     fn parse(text: &str) -> Self {
@@ -51,7 +63,7 @@ impl Sbd {
             watchdog: seconds.map_or(DEFAULT_WATCHDOG, |seconds| {
                 Duration::from_secs(seconds.into())
             }),
-            is_diskless: value("SBD_DEVICE").is_empty() && !has_option,
+            is_diskless: !value("SBD_DEVICE").starts_with('/') && !has_option,
         }
     }
 
@@ -59,6 +71,26 @@ impl Sbd {
     /// a diskless sbd.
     pub fn reset_max(self) -> Duration {
         self.watchdog + REACTION
+    }
+
+    /// Why the failure detection of this configuration is too fast for this sbd, and what to do.
+    pub fn objection_to_detection(self, config: &Config) -> Option<String> {
+        let links = &config.executive.links;
+        if !self.is_diskless {
+            return None;
+        }
+        let remedy = if links.detection.is_fast() {
+            "set totem.failure_detection to patient"
+        } else if links.peer_timeout <= COMMON_STALL {
+            "use the defaults of totem.token and totem.peer_timeout"
+        } else {
+            return None;
+        };
+        Some(format!(
+            "a node that is silent for {} ms is evicted, and diskless sbd then resets it; a \
+             network outage of that length can reset all nodes: {remedy}",
+            links.peer_timeout.as_millis()
+        ))
     }
 
     /// Why sbd would reset a healthy node as soon as it has this configuration, and what to do.
@@ -101,6 +133,9 @@ mod tests {
                 is_diskless: true
             }
         );
+        for text in ["", "SBD_DEVICE=\"\" # none", "SBD_DEVICE=$DISK"] {
+            assert!(Sbd::parse(text).is_diskless, "{text}");
+        }
         for text in [
             "SBD_DEVICE=\"/dev/sdb;/dev/sdc\"",
             "SBD_OPTS=\"-n alpha -d /dev/sdb\"",

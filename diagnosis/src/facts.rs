@@ -22,6 +22,8 @@ pub struct Facts {
     pub has_proxmox_ha: bool,
     /// The next start of the service on this node would run the other daemon.
     pub is_other_daemon_selected: bool,
+    /// sbd is in use, and Pacemaker's `fence-reaction` is not `panic`.
+    pub lacks_fence_reaction: bool,
     /// The original corosync runs here. `members` then has what it tells its clients.
     pub original: Option<Original>,
 }

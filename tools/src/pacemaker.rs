@@ -23,7 +23,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::cib::Cib;
+pub(crate) use self::cib::{Cib, uses_fence_device};
 use self::{cib::Placement, snapshot::Snapshot};
 use crate::{
     Failure, join,

@@ -41,6 +41,13 @@ pub(crate) fn hazards(daemon: &Daemon) -> Vec<String> {
     .collect()
 }
 
+/// Whether a node under sbd would keep its resources running when it hears that it has been fenced.
+pub(crate) fn lacks_fence_reaction(daemon: &Daemon) -> bool {
+    daemon.is_the_systems()
+        && Sbd::of_this_machine().is_some()
+        && Cib::read().is_ok_and(|cib| !cib.panics_when_fenced)
+}
+
 /// Why no node of this cluster may stop, even in an orderly way.
 pub(crate) fn objection_to_leaving(daemon: &Daemon) -> Option<String> {
     let sbd = diskless_sbd(daemon)?;

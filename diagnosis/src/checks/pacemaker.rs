@@ -16,6 +16,14 @@ pub(super) fn check(facts: &Facts, found: &mut Found) {
             "see \"Fence with sbd\" in /usr/share/doc/corosync-rs/pacemaker.md",
         );
     }
+    if facts.lacks_fence_reaction {
+        let text = "fence-reaction is not panic: if sbd has not reset a node that the others take \
+                    for fenced, pacemaker exits there and leaves its resources running";
+        found.add(Warning, Cause::SbdSettings, [], text).remedy(
+            Configure,
+            "crm_attribute --name fence-reaction --update panic",
+        );
+    }
     let Some(pacemaker) = &facts.pacemaker else {
         return;
     };

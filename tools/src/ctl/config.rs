@@ -367,10 +367,14 @@ impl File {
         }
     }
 
-    /// Whether the changes put `two_node` into effect under diskless sbd. The daemons accept that,
-    /// because crmsh sets it for a moment while it builds a cluster.
+    /// Whether the changes put fast failure detection or `two_node` into effect under diskless sbd.
+    /// The daemons accept both, because pcs and crmsh expect that of corosync.
     fn objection_of_sbd(&self, daemon: &Daemon) -> Option<String> {
         let sbd = watchdog::diskless_sbd(daemon)?;
+        let too_fast = |text| sbd.objection_to_detection(&self.parse(text).ok()?);
+        if let (None, Some(objection)) = (too_fast(&self.before), too_fast(&self.text)) {
+            return Some(format!("with this change, {objection}"));
+        }
         let has_two_node = |text: &ConfigText| {
             let config = self.parse(text);
             config.is_ok_and(|config| {

@@ -90,8 +90,8 @@ fn of_original(daemon: &Daemon) -> Result<Facts, Failure> {
 /// Adds what the daemon's neighbours on this machine are set up to do.
 fn add_machine(daemon: &Daemon, facts: &mut Facts) {
     let local = &facts.members.local;
-    facts.sbd_hazards = watchdog::hazards(daemon);
-    facts.sbd_hazards.extend(objection_of_sbd(daemon, local));
+    facts.sbd_hazards = [watchdog::hazards(daemon), objections_of_sbd(daemon, facts)].concat();
+    facts.lacks_fence_reaction = watchdog::lacks_fence_reaction(daemon);
     facts.has_proxmox_ha = watchdog::has_proxmox_ha(daemon);
     if daemon.is_the_systems() {
         // Both are empty without the package or without systemd.
@@ -106,10 +106,21 @@ fn add_machine(daemon: &Daemon, facts: &mut Facts) {
     }
 }
 
-/// If the daemon has started with such a file, sbd does not start, and so neither does pacemaker.
-fn objection_of_sbd(daemon: &Daemon, local: &NodeState) -> Option<String> {
-    watchdog::diskless_sbd(daemon)?
-        .objection_to(&config::load(Path::new(&local.host.config.file)).ok()?)
+/// What diskless sbd cannot work with in this node's file.
+fn objections_of_sbd(daemon: &Daemon, facts: &Facts) -> Vec<String> {
+    let Some(sbd) = watchdog::diskless_sbd(daemon) else {
+        return Vec::new();
+    };
+    // A file with errors has a finding of its own.
+    let Ok(config) = config::load(Path::new(&facts.members.local.host.config.file)) else {
+        return Vec::new();
+    };
+    let mut objections = Vec::from_iter(sbd.objection_to(&config));
+    // corosync ignores the keys that this is about.
+    if facts.original.is_none() {
+        objections.extend(sbd.objection_to_detection(&config));
+    }
+    objections
 }
 
 fn local(local: NodeState) -> Facts {

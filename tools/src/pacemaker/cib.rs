@@ -38,6 +38,8 @@ pub(crate) struct Cib {
     pub(super) overrides_maintenance: bool,
     /// How long pacemaker waits for a node to reset itself, as it is written.
     pub(crate) watchdog_timeout: Option<String>,
+    /// `fence-reaction` is `panic`.
+    pub(crate) panics_when_fenced: bool,
     /// The whole text, as it will be after that maintenance.
     pub(super) without_maintenance: String,
 }
@@ -100,6 +102,9 @@ impl Cib {
                 ("cib-bootstrap-options", "maintenance-mode") => {
                     self.overrides_maintenance |= !is_true(value(pair, "value"));
                 }
+                (_, "fence-reaction" | "fencing-reaction") => {
+                    self.panics_when_fenced = value(pair, "value").eq_ignore_ascii_case("panic");
+                }
                 (_, "stonith-watchdog-timeout" | "fencing-watchdog-timeout") => {
                     self.watchdog_timeout = Some(value(pair, "value").to_owned());
                 }
@@ -144,6 +149,21 @@ impl Cib {
         attributes.retain(|name, value| !NOT_KEPT.contains(&name.as_str()) && !value.is_empty());
         self.attributes.insert(name, attributes);
     }
+}
+
+/// Whether the text of a CIB has a fence device, and does not disable fencing.
+pub(crate) fn uses_fence_device(text: &str) -> bool {
+    let Ok(document) = parse_xml(text) else {
+        return false;
+    };
+    let is_disabled = document.descendants().any(|pair| {
+        matches!(value(pair, "name"), "stonith-enabled" | "fencing-enabled")
+            && !is_true(value(pair, "value"))
+    });
+    !is_disabled
+        && document
+            .descendants()
+            .any(|it| value(it, "class") == "stonith")
 }
 
 pub(super) fn parse_xml(text: &str) -> Result<Document<'_>, Failure> {

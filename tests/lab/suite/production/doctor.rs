@@ -1,4 +1,4 @@
-//! `corosyncctl doctor` on clusters that still run Debian's corosync.
+//! `corosyncctl doctor` under fencing, mostly on clusters that still run Debian's corosync.
 
 use lab::{
     Flavour,
@@ -15,7 +15,10 @@ use lab::{
 use super::{MACHINES, on_testbed, rounds};
 
 pub(super) fn tests() -> Vec<Test> {
-    let mut tests = system_tests![[MACHINES] unsafe_settings_of_sbd_and_qdevice_are_named];
+    let mut tests = system_tests![
+        [MACHINES] unsafe_settings_of_sbd_and_qdevice_are_named,
+        [MACHINES] fast_detection_is_refused_and_critical_under_diskless_sbd,
+    ];
     if rounds().is_some() {
         tests.extend(system_tests![
             [MACHINES] unsafe_settings_of_three_nodes_are_named,
@@ -76,6 +79,25 @@ fn unsafe_settings_of_a_pair_are_named() {
     check(Setup::new(SbdWithDisk, TwoNode), &cases);
 }
 
+fn fast_detection_is_refused_and_critical_under_diskless_sbd() {
+    let setup = Setup {
+        totem: "failure_detection: fast\ntoken: 7000",
+        ..Setup::new(DisklessSbd, ThreeNodes)
+    };
+    on_testbed(setup, |testbed| {
+        await_doctor(testbed, "critical.*is silent for 7000 ms")?;
+        testbed.operate(1, "corosyncctl config set totem.failure_detection patient")?;
+        testbed
+            .machines
+            .run(1, "! corosyncctl doctor | grep critical");
+        for change in ["failure_detection fast", "peer_timeout 1000"] {
+            let answer = testbed.operate(1, &format!("! corosyncctl config set totem.{change}"))?;
+            assert!(answer.contains("diskless sbd"), "{answer}");
+        }
+        Ok(())
+    });
+}
+
 /// The set-up has no warnings, and then each change adds its own.
 fn check(setup: Setup, cases: &[Case]) {
     let setup = Setup {
@@ -83,6 +105,15 @@ fn check(setup: Setup, cases: &[Case]) {
         ..setup
     };
     on_testbed(setup, |testbed| {
+        if setup.fencing != Power {
+            let remedy = "crm_attribute --name fence-reaction --update panic";
+            await_doctor(testbed, remedy)?;
+            testbed.machines.run(
+                1,
+                &format!("corosyncctl takeover --check | grep '{remedy}'"),
+            );
+            testbed.machines.run(1, remedy);
+        }
         let text = await_doctor(testbed, "No problems found")?;
         assert!(
             text.contains("nothing on this node stands in the way"),

@@ -169,6 +169,13 @@ impl Checks {
                 ));
             }
         }
+        if watchdog::lacks_fence_reaction(&ring::daemon()) {
+            self.findings.push(Finding::Note(
+                "a node that outlives its fencing by sbd would keep its resources running: run \
+                 crm_attribute --name fence-reaction --update panic"
+                    .to_owned(),
+            ));
+        }
         self.findings.extend(
             watchdog::hazards(&ring::daemon())
                 .into_iter()
