@@ -22,7 +22,7 @@ fn sentence(event: &NodeEvent) -> String {
             let after = match previous {
                 PreviousRun::Crashed => "; the previous run crashed or was killed",
                 PreviousRun::MachineRestarted => {
-                    "; the machine rebooted while corosync was running"
+                    "; the machine rebooted without an orderly stop of corosync"
                 }
                 _ => "",
             };

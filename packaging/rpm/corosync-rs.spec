@@ -102,6 +102,7 @@ if [ "$1" -eq 0 ] && [ -d /run/systemd/system ]; then systemctl disable --now co
 /usr/lib/systemd/system/corosync-takeover.service
 /usr/lib/systemd/system/corosync-restart.path
 /usr/lib/systemd/system/corosync-restart.service
+/usr/lib/systemd/system/corosync-sbd-guard.service
 /usr/lib/systemd/system/corosync-start-delay.service
 /usr/lib/systemd/system/run-corosync-ipc.mount
 /usr/lib/sysctl.d/05-corosync-rs.conf

@@ -25,6 +25,8 @@ use rustix::time::{ClockId, clock_gettime};
 enum Task {
     /// Delay the start of the daemon while this node may be about to be fenced.
     AwaitFencing,
+    /// Delay the stop of sbd while it may have to reset this node.
+    AwaitReset,
     /// Restart the daemon if it has asked for that, or finish such a restart.
     Restart,
     /// Answer the requests of `corosyncctl takeover` on standard input.
@@ -37,7 +39,8 @@ enum Task {
 pub(crate) fn main() -> ExitCode {
     crate::run(|task: Task| {
         match task {
-            Task::AwaitFencing => start_delay::run()?,
+            Task::AwaitFencing => start_delay::await_fencing()?,
+            Task::AwaitReset => start_delay::await_reset()?,
             Task::Restart => restart::run()?,
             Task::ServeTakeover => takeover::serve()?,
             Task::FinishTakeover => takeover::finish_alone()?,

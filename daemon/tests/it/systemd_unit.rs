@@ -49,9 +49,12 @@ fn systemd_finds_nothing_wrong_with_the_units() {
     let delay = file.with_file_name("corosync-start-delay.service");
     let unit = include_str!("../../../packaging/corosync-start-delay.service");
     fs::write(&delay, unit.replace(AGENT, here)).expect("written");
+    let guard = file.with_file_name("corosync-sbd-guard.service");
+    let unit = include_str!("../../../packaging/corosync-sbd-guard.service");
+    fs::write(&guard, unit.replace(AGENT, here)).expect("written");
     let verified = Command::new("systemd-analyze")
         .args(["verify", "--man=no"])
-        .args([&file, &mount, &path, &restart, &delay])
+        .args([&file, &mount, &path, &restart, &delay, &guard])
         .output();
     match verified {
         Ok(output) => {

@@ -12,6 +12,8 @@ pub enum Fault {
     CrashForGood,
     /// The same, and the node is cut off at that moment.
     CrashAndCut,
+    /// The same as a crash, and a script stops its unit at once.
+    CrashAndStop,
     /// The daemon gets `SIGTERM` behind systemd's back. It leaves the ring, and exits with
     /// status 0.
     Exit,
@@ -33,6 +35,7 @@ impl Fault {
             Self::Crash,
             Self::CrashForGood,
             Self::CrashAndCut,
+            Self::CrashAndStop,
             Self::Exit,
             Self::Hang,
             Self::PowerLoss,
@@ -81,6 +84,11 @@ impl Fault {
             Self::CrashAndCut => {
                 cut_from(&machines.numbers());
                 signal("KILL");
+            }
+            Self::CrashAndStop => {
+                signal("KILL");
+                let mut stop = machines.command(victim, "systemctl --no-block stop corosync");
+                stop.output().expect("run nsenter");
             }
             Self::Exit => signal("TERM"),
             Self::Hang => signal("STOP"),

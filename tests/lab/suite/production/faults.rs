@@ -38,6 +38,7 @@ pub(super) fn tests() -> Vec<Test> {
             [MACHINES] power_fencing_protects_a_pair_with_an_arbiter,
             [MACHINES] diskless_sbd_protects_three_nodes_with_fast_detection,
             [MACHINES] diskless_sbd_protects_a_pair_with_fast_detection,
+            [MACHINES] a_start_after_a_crash_waits_only_for_a_fence_agent,
             [MACHINES] promotion_is_sooner_than_with_corosync_by_default,
             [MACHINES] promotion_is_sooner_than_with_corosync_with_a_long_token,
         ]);
@@ -48,7 +49,7 @@ pub(super) fn tests() -> Vec<Test> {
 fn diskless_sbd_protects_three_nodes() {
     survive(
         Setup::new(DisklessSbd, ThreeNodes),
-        &[Fault::Crash, Fault::CrashForGood, Fault::Hang],
+        &[Fault::CrashAndStop, Fault::CrashForGood, Fault::Hang],
     );
 }
 
@@ -130,6 +131,35 @@ fn a_crash_is_not_followed_by_a_token_timeout() {
         1,
     )[0];
     assert!(promotion < Duration::from_secs(50), "{promotion:?}");
+}
+
+fn a_start_after_a_crash_waits_only_for_a_fence_agent() {
+    const CRASH: &str = "systemctl kill --kill-whom=main --signal=KILL corosync; \
+                         while systemctl is-active corosync; do :; done";
+    const SAYS_WHY: &str = "systemctl status corosync | grep 'so that this node can be fenced'";
+    let setup = Setup {
+        agent_seconds: 50,
+        ..Setup::new(Power, ThreeNodes)
+    };
+    for (change, waits) in [
+        ("true", true),
+        ("crm_attribute --name stonith-enabled --update false", false),
+    ] {
+        on_testbed(setup, |testbed| {
+            testbed.operate(1, change)?;
+            testbed.machines.run(1, CRASH);
+            if waits {
+                testbed
+                    .machines
+                    .run(1, "systemctl --no-block start corosync");
+                return testbed.await_condition(1, SAYS_WHY);
+            }
+            let start =
+                "systemctl start corosync && ! journalctl -u corosync-start-delay | grep waiting";
+            testbed.machines.run(1, start);
+            Ok(())
+        });
+    }
 }
 
 fn promotion_is_sooner_than_with_corosync_by_default() {
@@ -226,13 +256,13 @@ fn trial(testbed: &mut Testbed, setup: Setup, fault: Fault) -> Result<Option<Fai
     };
     println!("trial: {setup}: {fault:?}: {text}");
     if setup.flavour == Flavour::Ours && matches!(result, Ok(Some(_))) {
-        check_story(testbed, fault);
+        check_story(testbed, setup, fault);
     }
     result
 }
 
 /// The newest incident has the cause, the fencing and the promotion.
-fn check_story(testbed: &Testbed, fault: Fault) {
+fn check_story(testbed: &Testbed, setup: Setup, fault: Fault) {
     let survivor = testbed.writer().node;
     let history = testbed.machines.run(survivor, "corosyncctl history");
     let story = history
@@ -241,7 +271,11 @@ fn check_story(testbed: &Testbed, fault: Fault) {
     let story = story.unwrap_or_else(|| panic!("no fencing in:\n{history}"));
     println!("{story}");
     let is_crash = matches!(fault, Fault::Crash | Fault::CrashForGood);
-    assert!(!is_crash || story.contains("crashed"), "{history}");
+    // No crash notice is sent under diskless sbd, so the others see only silence.
+    let is_notified = is_crash && setup.fencing != DisklessSbd;
+    assert!(!is_notified || story.contains("crashed"), "{history}");
+    let has_waited = story.contains("no messages were delivered for");
+    assert!(!is_crash || is_notified || has_waited, "{history}");
     assert!(story.contains("db was promoted on node"), "{history}");
     assert!(!story.contains(" times in "), "{history}");
 }
