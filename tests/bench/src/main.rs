@@ -21,6 +21,7 @@ mod resilience;
 mod scale;
 mod security;
 mod sessions;
+mod sweep_chart;
 mod syscalls;
 mod units;
 
@@ -56,6 +57,8 @@ enum Benchmark {
     Resilience(resilience::Resilience),
     /// Measure start, join and failover against the size of the cluster.
     Scale(scale::Scale),
+    /// Draw the results of `tests/run sweep`.
+    SweepChart(sweep_chart::SweepChart),
     /// Measure the throughput of clients that fall behind.
     Flood(flood::Flood),
     /// Check the quorum information that clients receive.
@@ -100,6 +103,10 @@ fn main() -> ExitCode {
 fn run(benchmark: &Benchmark) -> bool {
     match benchmark {
         Benchmark::Figures(options) => figures::run(options),
+        Benchmark::SweepChart(options) => {
+            sweep_chart::run(options);
+            true
+        }
         Benchmark::Matrix(options) => matrix::run(options),
         Benchmark::Syscalls(options) => {
             syscalls::run(options);
