@@ -558,6 +558,12 @@ impl Ring {
         self.roll_call.promised()
     }
 
+    /// Whether this node, when it finds that a ring with quorum has gone on without it, first installs
+    /// a ring without those members, and only then merges. Otherwise it does both in one step.
+    pub fn set_parts_before_merging(&mut self, parts: bool) {
+        self.common.parts_before_merging = parts;
+    }
+
     /// Sets how recent this node's knowledge of the voters is. A caller with a lower generation
     /// would count the answers by outdated votes, so it gets no promise.
     pub fn set_generation(&mut self, generation: u64) {

@@ -170,6 +170,13 @@ impl Rows {
         self.ring_of(owner).map_or(&[], |ring| &ring.damped)
     }
 
+    /// Whether `owner` is in a ring with quorum that is later than `seq`, and lacks this node.
+    pub(crate) fn has_gone_on(&self, owner: Member, seq: RingSeq) -> bool {
+        self.ring_of(owner).is_some_and(|ring| {
+            ring.seq > seq && !ring.members.is_empty() && !ring.members.contains(&self.me)
+        })
+    }
+
     pub(super) fn ring_of(&self, owner: Member) -> Option<&RingReport> {
         self.get(owner)?.ring.as_ref()
     }

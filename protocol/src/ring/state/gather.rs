@@ -189,9 +189,20 @@ impl Gather {
             .elsewhere
             .iter()
             .filter(|&(_, &wants_me)| !wants_me && !is_early);
-        common
-            .reach
-            .set_declined(declined.map(|(&member, _)| member).collect());
+        let mut declined: BTreeSet<_> = declined.map(|(&member, _)| member).collect();
+        if common.parts_before_merging {
+            let seq = common.installed.ring.seq;
+            let has_gone_on = |member: &&Member| common.reach.rows.has_gone_on(**member, seq);
+            if common
+                .installed
+                .members
+                .iter()
+                .any(|member| has_gone_on(&member))
+            {
+                declined.extend(self.proc.iter().filter(has_gone_on));
+            }
+        }
+        common.reach.set_declined(declined);
         common.refresh_ring_report();
         let candidates: Vec<_> = self.candidates(common).collect();
         self.chosen = common.reach.group(&candidates);

@@ -197,3 +197,23 @@ fn a_node_merges_if_sbd_has_a_disk_or_either_program_is_absent() {
         assert_whole(&net, &format!("{absent:?}"));
     }
 }
+
+#[test]
+fn a_paused_node_with_pacemaker_is_alone_before_it_merges() {
+    for (victim, ms) in [1, 3]
+        .into_iter()
+        .flat_map(|node| [8_000, 9_037, 60_000].map(|ms| (node, ms)))
+    {
+        let mut net = cluster(3);
+        net.with(victim, |executive, _| executive.set_sbd_has_disk());
+        net.events.clear();
+        net.pause(victim, Duration::from_millis(ms));
+        net.run_for(SETTLED);
+        let rings = net.events.iter().filter_map(|(node, event)| match event {
+            NodeEvent::Ring { members, .. } if *node == victim => Some(members.len()),
+            _ => None,
+        });
+        assert_eq!(Vec::from_iter(rings), [1, 3], "node {victim}, {ms} ms");
+        assert_whole(&net, "after the pause");
+    }
+}
