@@ -7,7 +7,10 @@ use super::{
     clique::Graph,
     rows::{Row, Rows},
 };
-use crate::{identity::Member, mutant, pacing::SMALL_CLUSTER_MAX, ring::rules, wire::Marks};
+use crate::{
+    identity::Member, links::FailureDetection, mutant, pacing::SMALL_CLUSTER_MAX, ring::rules,
+    wire::Marks,
+};
 
 /// The ring that one node should form. It depends only on the rows and the candidates.
 #[derive(Debug)]
@@ -24,7 +27,12 @@ pub(super) struct MemberSelection {
 
 impl MemberSelection {
     /// The cost is cubic in the number of candidates.
-    pub(super) fn new(rows: &Rows, me: Member, candidates: &[Member]) -> Self {
+    pub(super) fn new(
+        rows: &Rows,
+        me: Member,
+        candidates: &[Member],
+        detection: FailureDetection,
+    ) -> Self {
         let incumbents = incumbents(rows, candidates);
         // If one member damps a node, its ring does: that member's link to the node may have failed
         // last.
@@ -42,7 +50,11 @@ impl MemberSelection {
         if mutant!(MembersDisplaced) {
             graph.incumbents = 0;
         }
-        graph.distrust_common_ends();
+        // All links of a member that has just returned from an outage are doubtful. With patient
+        // timeouts it stays, and they only decide against it if one of two members has to go.
+        if detection.is_fast() {
+            graph.distrust_common_ends();
+        }
         let me = candidates.binary_search(&me).unwrap_or_default();
         let mut group = graph.group_of(me);
         if mutant!(CliqueIgnored) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use protocol::ring::Guarantee;
 use sim::{
+    effort::short_or,
     network::Quality,
     seed,
     world::{Options, Seed, Timing, World},
@@ -347,4 +348,32 @@ fn a_node_whose_cable_flaps_returns_at_once_each_time() {
         world.run_for(Duration::from_secs(8));
     }
     world.finish();
+}
+
+#[test]
+fn a_cut_that_ends_around_the_timeout_costs_no_other_node() {
+    // Node a would win a tie. Its path to b returns later than that to c, as with ARP, and both
+    // may fail again.
+    let ms = Duration::from_millis;
+    let mut failures = Vec::new();
+    for length in (6_900..7_700).step_by(short_or(70, 10)) {
+        for (later, relapse) in [(0, 0), (400, 0), (1_000, 0), (150, 9_000), (600, 9_000)] {
+            let mut world = cluster(seed!(), timings()[0]);
+            for (others, time) in [
+                (&["b", "c"][..], length),
+                (&["b"], later),
+                (&["b", "c"], relapse),
+            ] {
+                world.cut(["a"], others.iter().copied());
+                world.run_for(ms(time));
+                world.heal();
+            }
+            world.run_for(ms(3_000));
+            if losses(&world, &["b", "c"]) > 0 {
+                failures.push((length, later, relapse));
+            }
+            world.finish();
+        }
+    }
+    assert_eq!(failures, []);
 }
