@@ -14,6 +14,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
     system_tests![
         [Machines(REPACK)] only_a_selection_changes_the_daemon_and_corosyncs_files_survive_it,
         [Machines(REPACK)] the_package_works_without_corosync_and_stays_selected_when_that_is_installed,
+        [Machines(REPACK)] a_purge_of_the_replaced_corosync_leaves_the_node_alone,
         [Machines(&[])] an_interrupted_selection_leaves_a_daemon_that_starts_and_can_be_repeated,
         [Machines(RPM)] the_rpm_package_shadows_corosync_and_leaves_out_what_selinux_refuses,
         [Machines(&[])] an_installation_reports_configuration_errors_and_restarts_no_daemon,
@@ -133,6 +134,37 @@ fn the_package_works_without_corosync_and_stays_selected_when_that_is_installed(
     machine.run(
         "dpkg --remove corosync-rs && ! systemctl is-enabled corosync && ! systemctl is-enabled pacemaker",
     );
+}
+
+fn a_purge_of_the_replaced_corosync_leaves_the_node_alone() {
+    const FILES: &str = "sha256sum /etc/corosync/corosync.conf /etc/corosync/authkey /etc/default/corosync /var/log/corosync/old.log";
+    let machine = Machine::boot(REPACK);
+    machine.run("cd /opt && dpkg-repack corosync && echo line >/var/log/corosync/old.log");
+    machine.0.install_daemon();
+    let files = machine.run(FILES);
+    // An installation or upgrade of that package replaces its scripts.
+    for (before, purge) in [
+        ("true", "apt-get purge --yes corosync"),
+        (
+            "dpkg --install /opt/corosync_3*.deb && dpkg --install /opt/corosync_3*.deb",
+            "dpkg --remove corosync && dpkg --purge corosync",
+        ),
+    ] {
+        machine.run(before);
+        let daemon = machine.start_daemon();
+        machine.0.wait(1, "test -s /var/lib/corosync/votes");
+        machine.run(purge);
+        assert_eq!(machine.run(FILES), files);
+        assert_eq!(machine.daemon(), daemon);
+        machine.run("test -s /var/lib/corosync/votes && systemctl is-enabled corosync");
+        machine.run("test -e /etc/logrotate.d/corosync-rs && ! ls /etc/rc?.d/*corosync");
+        machine.run("systemctl restart corosync && corosync-quorumtool -s");
+    }
+    // Once it is selected again, it cleans up after itself.
+    machine.run("dpkg --install /opt/corosync_3*.deb && systemctl stop corosync && corosync-select corosync");
+    assert_eq!(machine.run(FILES), files);
+    machine.run("! dpkg-query --control-show corosync postrm | grep corosync-rs");
+    machine.run("dpkg --purge corosync && ! test -e /var/lib/corosync && ! test -e /etc/corosync/corosync.conf");
 }
 
 /// The selection is killed before one of its steps after another, in both directions.
