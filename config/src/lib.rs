@@ -28,6 +28,7 @@ pub mod selection;
 mod settings;
 #[cfg(test)]
 mod tests;
+pub mod unit;
 
 pub use delta::{Delta, Refusal, common_values, reload};
 pub use diagnostic::{Diagnostic, Diagnostics, Location, Severity};

@@ -13,10 +13,13 @@ use std::{
 };
 
 use annotate_snippets::{AnnotationKind, Level, Renderer, Snippet};
-use config::{Diagnostic, Severity};
+use config::{Diagnostic, Severity, unit::UnitFile};
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 
-use crate::exit::{Exit, tell};
+use crate::{
+    cli::CONFIG_DIR,
+    exit::{Exit, tell},
+};
 
 /// Warning for a cluster of several nodes without a quorum provider.
 pub(crate) const NO_PROVIDER: &str = "no quorum provider is configured: after a network \
@@ -33,6 +36,14 @@ pub(crate) fn check(file: &Path) -> Exit {
             config.warnings.iter().for_each(print);
             if config.risks_split_brain() {
                 tell(format_args!("{}: warning: {NO_PROVIDER}", file.display()));
+            }
+            // A file elsewhere is usually not meant for the service.
+            if file.starts_with(CONFIG_DIR)
+                && let Some(unit) = UnitFile::of_this_machine()
+            {
+                for warning in unit.warnings(&config) {
+                    tell(format_args!("{}: warning: {warning}", file.display()));
+                }
             }
             // A closed pipe is not an error.
             let _ = writeln!(

@@ -18,6 +18,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [Machines(&[])] an_interrupted_selection_leaves_a_daemon_that_starts_and_can_be_repeated,
         [Machines(RPM)] the_rpm_package_shadows_corosync_and_leaves_out_what_selinux_refuses,
         [Machines(&[])] an_installation_reports_configuration_errors_and_restarts_no_daemon,
+        [Machines(&[])] paths_that_the_unit_hides_are_found_before_a_takeover,
         [Machines(&[])] the_unit_keeps_a_compromised_daemon_from_running_commands_as_root,
         [Machines(&[])] root_is_not_misled_by_files_that_the_daemon_can_write,
         [Machines(&[])] without_pacemaker_only_a_restored_snapshot_starts_the_daemon_again,
@@ -243,6 +244,41 @@ fn an_installation_reports_configuration_errors_and_restarts_no_daemon() {
         "{report}"
     );
     assert_eq!(machine.daemon(), corosync);
+}
+
+fn paths_that_the_unit_hides_are_found_before_a_takeover() {
+    const WARNING: &str = "add BindPaths=/var/log ";
+    let machine = Machine::boot(&[]);
+    machine.run(
+        r"cd /etc/corosync && mkdir /var/keys && cp -p authkey /var/keys/ &&
+          sed -i '/version: 2/a keyfile: /var/keys/authkey' corosync.conf &&
+          printf 'logging {\nto_logfile: yes\nlogfile: /var/log/corosync.log\n}\n' >>corosync.conf &&
+          dpkg --install /opt/ours.deb",
+    );
+    machine.start_daemon();
+    let report = machine.run("! corosyncctl takeover --check");
+    assert!(report.contains("/var/keys/authkey"), "{report}");
+    let allow = |setting: &str| {
+        machine.run(&format!(
+            "cd /etc/systemd/system && mkdir -p corosync.service.d &&
+             echo '[Service]\n{setting}' >>corosync.service.d/paths.conf && systemctl daemon-reload"
+        ));
+    };
+    allow("BindPaths=/var/keys");
+    for command in ["corosync-rs -t", "corosyncctl takeover --check"] {
+        let report = machine.run(command);
+        assert!(report.contains(WARNING), "{command}: {report}");
+    }
+
+    // corosync must be able to open its log for the check, but not change the real one.
+    machine.run("corosyncctl takeover && rm /var/log/corosync.log");
+    machine.0.wait(1, "corosyncctl takeover --back --check");
+    machine.run("! test -e /var/log/corosync.log");
+
+    allow("BindPaths=/var/log");
+    let report = machine.run("corosync-rs -t && systemctl restart corosync");
+    assert!(!report.contains("BindPaths"), "{report}");
+    machine.0.wait(1, "grep -q ring /var/log/corosync.log");
 }
 
 /// Each attack runs as a command of the unit, so in the daemon's sandbox, and then outside of it,

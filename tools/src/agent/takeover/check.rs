@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fs, path::Path, time::Duration};
 
-use config::edit::ConfigText;
+use config::{edit::ConfigText, unit::UnitFile};
 use corosync_client::votequorum::InfoFlags;
 use sha2::{Digest as _, Sha256};
 
@@ -271,11 +271,15 @@ impl Checks {
                  installing.md",
             );
         };
+        let Some(unit) = UnitFile::of_this_machine() else {
+            return self.fault("the unit of corosync-rs is missing: reinstall its package");
+        };
+        let confinement = confinement(&unit);
         // systemd turns `$$` into `$`.
         let script = format!("{} -t $$COROSYNC_OPTIONS 2>&1; echo $$?", daemon.trim());
         let mut words = vec!["systemd-run", "--quiet", "--wait", "--pipe", "--collect"];
         words.extend(
-            CONFINEMENT
+            confinement
                 .iter()
                 .flat_map(|setting| ["--property", setting]),
         );
@@ -311,22 +315,50 @@ impl Checks {
     }
 }
 
+/// The settings with which the test sees the files that the service would see.
+///
 /// The confined daemon can write the configuration, and `corosync -t` appends errors, with text
-/// from that file, to whichever `logfile` it names. So the test may write nothing but logs.
-const CONFINEMENT: [&str; 11] = [
-    "EnvironmentFile=-/etc/default/corosync",
-    "EnvironmentFile=-/etc/sysconfig/corosync",
-    "ProtectSystem=strict",
-    "ReadWritePaths=/var/log",
-    "ReadOnlyPaths=/proc /run",
-    "ProtectHome=yes",
-    "PrivateTmp=yes",
-    "PrivateDevices=yes",
-    "ProtectKernelTunables=yes",
-    // With group 0 or with capabilities, /proc/PID/root of another process would lead out of these
-    // mounts.
-    "Group=daemon",
-    "CapabilityBoundingSet=",
+/// from that file, to whichever `logfile` it names. So it must not write more than that daemon can.
+fn confinement(unit: &UnitFile) -> Vec<String> {
+    let of_unit = unit.settings(FILE_ACCESS);
+    let mut settings: Vec<_> = of_unit
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect();
+    // `StateDirectory=` would change the owner of the running daemon's files.
+    settings.push("BindReadOnlyPaths=-/var/lib/corosync".to_owned());
+    // It stands in for the unit's filters, such as `ProcSubset=`, under which corosync is not known to run.
+    settings.push("ReadOnlyPaths=/proc".to_owned());
+    // corosync rejects a file whose log it cannot open, so it gets empty directories for that.
+    settings.push("TemporaryFileSystem=/var/log".to_owned());
+    for name in names_in("/var/log") {
+        let is_plain = name
+            .chars()
+            .all(|it| it.is_ascii_alphanumeric() || "-_.".contains(it));
+        if is_plain && Path::new("/var/log").join(&name).is_dir() {
+            settings.push(format!("TemporaryFileSystem=/var/log/{name}"));
+        }
+    }
+    settings
+}
+
+/// The settings of a unit that decide which files the daemon reads, and may use.
+const FILE_ACCESS: &[&str] = &[
+    "Environment",
+    "EnvironmentFile",
+    "ProtectSystem",
+    "ProtectHome",
+    "ProtectKernelTunables",
+    "PrivateTmp",
+    "PrivateDevices",
+    "TemporaryFileSystem",
+    "BindPaths",
+    "BindReadOnlyPaths",
+    "ReadWritePaths",
+    "ReadOnlyPaths",
+    "InaccessiblePaths",
+    "Group",
+    "SupplementaryGroups",
+    "CapabilityBoundingSet",
 ];
 
 /// Without comments and layout, and without what belongs to one node: its directories, its log, its
