@@ -24,6 +24,8 @@ pub const KEY_BYTES: usize = 256;
 
 /// The name of the key file in the configuration directory.
 pub const NAME: &str = "authkey";
+/// The key file that `corosync.service` gives to root before each start.
+pub const SERVICE_KEY: &str = "/etc/corosync/authkey";
 /// Maximum length of a key, in bytes.
 pub const KEY_BYTES_MAX: usize = LinkSettings::KEY_BYTES_MAX;
 
@@ -82,7 +84,8 @@ pub fn read(path: &Path) -> Result<KeyFile, KeyFileError> {
         return Err(KeyFileError::Exposed { mode });
     }
     let uid = metadata.uid();
-    if uid != 0 && uid != rustix::process::geteuid().as_raw() {
+    // Only root can have put a file at the service's path, usually as a copy that has kept its owner.
+    if uid != 0 && uid != rustix::process::geteuid().as_raw() && path != Path::new(SERVICE_KEY) {
         return Err(KeyFileError::ForeignOwner { uid });
     }
     let key = read_key(&mut file)?;

@@ -2,9 +2,9 @@
 //!
 //! This reads the unit's text instead of asking systemd, which has corosync's unit before a takeover.
 
-use std::{fs, path::Path};
+use std::{fs, os::unix::fs::MetadataExt as _, path::Path};
 
-use crate::{parser::file::read_text, settings::Config};
+use crate::{keyfile::SERVICE_KEY, parser::file::read_text, settings::Config};
 
 /// The package's unit, followed by the administrator's drop-in files.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl UnitFile {
             .filter(|(name, _)| names.contains(name))
     }
 
-    /// What the service could not write with this configuration, and what to do.
+    /// What the service could not use with this configuration, and what to do.
     pub fn warnings(&self, config: &Config) -> Vec<String> {
         let log_directory = config.logging.logfile.as_deref().and_then(Path::parent);
         let mut warnings = Vec::new();
@@ -61,6 +61,7 @@ impl UnitFile {
                 ));
             }
         }
+        warnings.extend(foreign_key());
         warnings
     }
 
@@ -78,6 +79,13 @@ impl UnitFile {
             .chain(OWN_DIRECTORIES);
         writable.any(|path| directory.starts_with(path))
     }
+}
+
+/// What to do if the service's key file is not root's. Without capabilities, root cannot read it then.
+pub fn foreign_key() -> Option<String> {
+    let uid = fs::metadata(SERVICE_KEY).ok()?.uid();
+    (uid != 0)
+        .then(|| format!("the cluster key belongs to user {uid}: run chown root {SERVICE_KEY}"))
 }
 
 #[cfg(test)]

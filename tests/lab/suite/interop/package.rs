@@ -21,6 +21,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [Machines(&[])] paths_that_the_unit_hides_are_found_before_a_takeover,
         [Machines(&[])] the_unit_keeps_a_compromised_daemon_from_running_commands_as_root,
         [Machines(&[])] root_is_not_misled_by_files_that_the_daemon_can_write,
+        [Machines(&[])] a_key_that_was_copied_by_another_user_does_not_stop_the_start,
         [Machines(&[])] without_pacemaker_only_a_restored_snapshot_starts_the_daemon_again,
         [Machines(&[])] commands_take_care_of_proxmox,
         [Machines(&[])] a_purge_of_the_only_daemon_leaves_the_key_and_nothing_else,
@@ -376,6 +377,16 @@ fn root_is_not_misled_by_files_that_the_daemon_can_write() {
     );
     machine.run("! corosyncctl takeover --back --check && ! test -s /opt/script");
     machine.run("! $(corosync-select --original) -t && test -s /opt/script");
+}
+
+fn a_key_that_was_copied_by_another_user_does_not_stop_the_start() {
+    let machine = Machine::boot(&[]);
+    machine.0.install_daemon();
+    machine.run("chown 1000:1000 /etc/corosync/authkey");
+    let report = machine.run("corosync -t");
+    assert!(report.contains("belongs to user 1000"), "{report}");
+    machine.start_daemon();
+    assert_eq!(machine.run("stat --format %u /etc/corosync/authkey"), "0");
 }
 
 /// A stand-in for the daemon exits once with the given status.

@@ -192,6 +192,9 @@ impl Checks {
         if let Ok(key) = fs::read(KEY) {
             self.shared(KEY, key);
         }
+        // The unit would repair this, but a check may not, and then could not test the configuration.
+        self.findings
+            .extend(config::unit::foreign_key().map(Finding::Fault));
         if !Path::new(TOML).exists() {
             if !Path::new(CONF).exists() {
                 self.fault("the unit needs a configuration in /etc/corosync");
