@@ -91,8 +91,9 @@ const PIECE_BYTES: usize = 16 * 1024;
 /// The longest row that is read.
 const ROW_BYTES_MAX: u64 = 64 * 1024;
 
-/// The file beside the segments that shows when the daemon last ran.
-const ALIVE: &str = "alive";
+/// The file beside the segments that shows when the daemon last ran. `crm report` collects the
+/// output of `corosync-blackbox` only if a file with `fdata` in its name has changed in its period.
+const ALIVE: &str = "alive.fdata";
 
 impl HistoryFiles {
     pub(super) fn new(directory: PathBuf, bytes_max: u64) -> Self {

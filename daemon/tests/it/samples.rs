@@ -10,7 +10,7 @@ use crate::node::{Cluster, PATIENCE};
 /// All files that the daemon of node 1 leaves behind.
 const FILES: [&str; 4] = [
     ".history/00000001.jsonl",
-    ".history/alive",
+    ".history/alive.fdata",
     "ringid_1",
     "votes",
 ];

@@ -24,6 +24,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [Machines(&[])] a_key_that_was_copied_by_another_user_does_not_stop_the_start,
         [Machines(&[])] without_pacemaker_only_a_restored_snapshot_starts_the_daemon_again,
         [Machines(&[])] commands_take_care_of_proxmox,
+        [Machines(&["crmsh"])] a_report_of_crmsh_has_the_history_and_the_findings,
         [Machines(&[])] a_purge_of_the_only_daemon_leaves_the_key_and_nothing_else,
         [Machines(&[])] the_arbiter_runs_without_privileges_keeps_its_clusters_and_is_purged,
         [Machines(&[])] a_machine_has_no_package_of_the_host_that_the_test_does_not_declare,
@@ -425,6 +426,26 @@ fn commands_take_care_of_proxmox() {
     );
     let refusal = machine.run("! corosyncctl pause-expected --for 1m");
     assert!(refusal.contains("announce at most 30 s"), "{refusal}");
+}
+
+fn a_report_of_crmsh_has_the_history_and_the_findings() {
+    let machine = Machine::boot(&["crmsh"]);
+    machine.0.install_daemon();
+    machine.start_daemon();
+    machine.run("systemctl kill --kill-whom=main --signal=KILL corosync");
+    machine.0.wait(1, "systemctl is-failed corosync");
+    machine.run("systemctl start pacemaker");
+    // Without a DC, the collector hangs in crmadmin.
+    machine
+        .0
+        .wait(1, "journalctl -u pacemaker | grep -e '-> S_IDLE'");
+    let report =
+        machine.run("cd /opt && crm report -S -d -n node1 report && cat report/node1/fdata.txt");
+    let (history, findings) = report
+        .split_once("# corosyncctl doctor")
+        .expect("both parts");
+    assert!(history.contains("crashed or was killed"), "{report}");
+    assert!(findings.contains("fenc"), "{report}");
 }
 
 fn a_purge_of_the_only_daemon_leaves_the_key_and_nothing_else() {
