@@ -33,6 +33,7 @@ pub(crate) fn add(timeline: &Timeline<'_>, incidents: &mut Vec<Incident>) {
     fencings.sort_by_key(|fencing| fencing.time_ms);
     for fencing in fencings {
         add_fencing(timeline, fencing, incidents);
+        mark_fatal_exit(timeline, fencing, incidents);
     }
     let began = |start: &ResourceStart| timeline.corrected(start.node, start.began_ms);
     let mut in_order = Vec::from_iter(&pacemaker.starts);
@@ -107,6 +108,24 @@ fn add_fencing(timeline: &Timeline<'_>, fencing: &Fencing, incidents: &mut Vec<I
     incident.is_planned = false;
     if kind == EffectKind::Fenced {
         join_reboot(timeline, fencing.target, at, index, incidents);
+    }
+}
+
+/// A Pacemaker that hears of its own fencing exits, and stops the daemon as an administrator would.
+fn mark_fatal_exit(timeline: &Timeline<'_>, fencing: &Fencing, incidents: &mut [Incident]) {
+    if fencing.failure.is_some() {
+        return;
+    }
+    let at = timeline.corrected(timeline.local.node, fencing.time_ms);
+    for incident in incidents {
+        if incident.is_planned
+            && incident.problem.involves(fencing.target)
+            && (at..=at + STEP_MAX).contains(&incident.start())
+        {
+            incident.is_planned = false;
+            let target = timeline.names.label(fencing.target);
+            incident.problem.text += &format!("; pacemaker had just reported {target} as fenced");
+        }
     }
 }
 

@@ -209,6 +209,22 @@ fn a_crash_its_fencing_and_the_recovery_are_one_story() {
 }
 
 #[test]
+fn the_stop_of_a_node_that_hears_of_its_own_fencing_is_not_planned() {
+    for (stopped, is_planned) in [(23.0, false), (80.0, true)] {
+        let mut cluster = Cluster::new(3);
+        cluster.cut(10.0, &[1, 2], &[3]);
+        cluster.heal(13.0);
+        let cause = StopCause::Asked;
+        cluster.add(3, stopped, NodeEvent::Stopped { cause, status: 0 });
+        cluster.start(3, 90.0, PreviousRun::Stopped, None);
+        cluster.heal(91.0);
+        let incidents = diagnose(&cluster.fenced(20.0)).incidents;
+        let found = incidents.iter().any(|it| it.is_planned);
+        assert_eq!(found, is_planned, "{incidents:#?}");
+    }
+}
+
+#[test]
 fn a_start_after_the_return_of_a_node_is_a_recovery_only_if_it_continues_one() {
     let mut cluster = Cluster::new(3);
     cluster.lose(10.0, &[1, 2], &[3], PeerLoss::Crashed);

@@ -14,6 +14,7 @@ use lab::{
 mod changes;
 mod doctor;
 mod faults;
+mod history;
 mod maintenance;
 mod soak;
 mod transient;
@@ -25,6 +26,7 @@ pub(crate) fn tests() -> Vec<Test> {
         maintenance::tests(),
         changes::tests(),
         doctor::tests(),
+        history::tests(),
         soak::tests(),
     ]
     .concat()
