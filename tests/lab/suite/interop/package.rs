@@ -100,9 +100,10 @@ fn the_package_works_without_corosync_and_stays_selected_when_that_is_installed(
     let machine = Machine::boot(REPACK);
     machine.run("cd /opt && dpkg-repack corosync && dpkg --purge --force-depends corosync");
     machine.run("dpkg --install /opt/ours.deb && apt-get check && systemctl is-enabled corosync");
+    machine.run("! systemctl start pacemaker && systemctl reset-failed");
     // As on a Proxmox host that is in no cluster.
     assert_eq!(
-        machine.run("systemctl start corosync; systemctl is-active corosync || true"),
+        machine.run("mkdir /etc/pve; systemctl start corosync; rmdir /etc/pve; systemctl is-active corosync || true"),
         "inactive"
     );
     machine.run(
