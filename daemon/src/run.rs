@@ -51,8 +51,12 @@ pub(crate) fn run(file: &Path, choice: FileChoice, mut launch: Launch) -> Exit {
 
 fn run_node(file: &Path, choice: FileChoice, launch: &mut Launch) -> Exit {
     // Loading the configuration reads the key. It must not reach a core file, swap space, or
-    // another process of the same user.
-    let dumpable = set_dumpable_behavior(DumpableBehavior::NotDumpable);
+    // another process of the same user. Only an administrator who debugs a crash may accept that.
+    let dumpable = if std::env::var_os("COROSYNC_CORE_DUMPS").is_some_and(|it| it == "yes") {
+        Ok(())
+    } else {
+        set_dumpable_behavior(DumpableBehavior::NotDumpable)
+    };
     let locked = scheduling::lock_memory();
     let config = match load(file, launch) {
         Ok(mut config) => {
