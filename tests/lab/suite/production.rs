@@ -12,6 +12,7 @@ use lab::{
 };
 
 mod changes;
+mod differences;
 mod doctor;
 mod faults;
 mod history;
@@ -25,6 +26,7 @@ pub(crate) fn tests() -> Vec<Test> {
         faults::tests(),
         maintenance::tests(),
         changes::tests(),
+        differences::tests(),
         doctor::tests(),
         history::tests(),
         soak::tests(),

@@ -1,0 +1,91 @@
+//! Differences that cost a node or a resource under pacemaker.
+
+use std::time::Duration;
+
+use lab::{
+    Flavour, NodeNumber, eventually,
+    production::{
+        Fault,
+        Fencing::{self, DisklessSbd, Power},
+        Setup, Testbed,
+        Topology::ThreeNodes,
+    },
+    sandbox::Test,
+    system_tests,
+};
+
+use super::{CONF, on_both, succeeds};
+use crate::production::{MACHINES, on_testbed};
+
+pub(super) fn tests() -> Vec<Test> {
+    system_tests![
+        [MACHINES] a_device_with_a_long_sync_timeout_is_added_under_diskless_sbd,
+        [MACHINES] a_running_node_is_removed_by_a_reload_under_diskless_sbd,
+        [MACHINES] a_node_loses_power_during_its_announced_pause,
+    ]
+}
+
+fn a_device_with_a_long_sync_timeout_is_added_under_diskless_sbd() {
+    let reset = on_both(|flavour| {
+        let device = r"device {\nmodel: net\nvotes: 1\nnet {\nhost: 10.77.0.9\n}\n}";
+        let edit = format!("sed -i '/provider/a {device}' {CONF}");
+        on_testbed(setup(flavour, DisklessSbd), |testbed| {
+            Ok(reset_by_reload(testbed, &edit))
+        })
+    });
+    assert_eq!(reset, [vec![1, 2, 3], vec![]]);
+}
+
+/// `corosyncctl node remove` would refuse, but an edit goes around it.
+fn a_running_node_is_removed_by_a_reload_under_diskless_sbd() {
+    let reset = on_both(|flavour| {
+        let edit = format!(r"sed -i -z 's/node {{\nname: node3[^}}]*}}//' {CONF}");
+        on_testbed(setup(flavour, DisklessSbd), |testbed| {
+            Ok(reset_by_reload(testbed, &edit))
+        })
+    });
+    assert_eq!(reset, [vec![3], vec![]]);
+}
+
+/// corosync has no announcements.
+fn a_node_loses_power_during_its_announced_pause() {
+    const ANNOUNCED: Duration = Duration::from_secs(40);
+    let [theirs, ours] = on_both(|flavour| {
+        on_testbed(setup(flavour, Power), |testbed| {
+            if flavour == Flavour::Ours {
+                let command = format!("corosyncctl pause-expected --for {ANNOUNCED:?}");
+                testbed.machines.run(testbed.writer().node, &command);
+            }
+            let failover = testbed.fail_over(Fault::PowerLoss)?;
+            Ok(failover.expect("the resource has moved").promotion)
+        })
+    });
+    assert!(ours < theirs + ANNOUNCED + Duration::from_secs(5));
+}
+
+fn setup(flavour: Flavour, fencing: Fencing) -> Setup {
+    Setup {
+        flavour,
+        ..Setup::new(fencing, ThreeNodes)
+    }
+}
+
+/// Edits all files and reloads. Returns the nodes that sbd resets in the time of a membership change
+/// and two of its countdowns.
+fn reset_by_reload(testbed: &mut Testbed, edit: &str) -> Vec<NodeNumber> {
+    let machines = &mut testbed.machines;
+    machines.run_on(&testbed.nodes, edit);
+    let is_accepted = succeeds(machines, 1, "corosync-cfgtool -R");
+    println!("the reload is accepted: {is_accepted}");
+    let mut reset = Vec::new();
+    eventually(Duration::from_secs(30), || {
+        reset.clone_from(&testbed.nodes);
+        reset.retain(|&node| !machines.is_running(node));
+        (reset == testbed.nodes).then_some(())
+    });
+    if reset.is_empty() {
+        // A node that is out, but not reset, would be worse than a reset.
+        testbed.await_health().expect("all nodes are still members");
+    }
+    reset
+}

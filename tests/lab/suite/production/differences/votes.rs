@@ -1,0 +1,145 @@
+//! Differences in who has quorum, and when.
+
+use std::time::{Duration, Instant};
+
+use lab::{
+    Flavour, Network,
+    differential::{self, Case, Configuration, Disruption, Fault},
+    sandbox::{
+        Need::{DebianCorosync, Libcpg, Libquorum},
+        Test,
+    },
+    system_tests,
+};
+
+use super::{IS_QUORATE, happens, has_members, on_both, site};
+use crate::production::MACHINES;
+
+pub(super) fn tests() -> Vec<Test> {
+    system_tests![
+        [MACHINES] the_tie_breaker_fails_and_later_another_node,
+        [MACHINES] the_last_of_three_nodes_gets_a_file_of_its_own,
+        [MACHINES] a_pair_with_two_node_loses_its_arbiter_and_its_link,
+        [MACHINES] a_node_loses_power_while_all_links_are_poor,
+        [Libcpg, Libquorum, DebianCorosync] an_outage_ends_between_the_lease_and_the_eviction,
+    ]
+}
+
+/// Both were only cut off, and then reach each other.
+fn the_tie_breaker_fails_and_later_another_node() {
+    let quorate = on_both(|flavour| {
+        let machines = site::boot(flavour, 4);
+        site::configure(&machines, &[1, 2, 3, 4], "auto_tie_breaker: 1");
+        site::start(&machines, &[1, 2, 3, 4]);
+        let route = format!("blackhole {}", Network::address(4));
+        machines.run(1, &format!("ip route add {route}"));
+        let back = format!("blackhole {}", Network::address(1));
+        machines.run(4, &format!("ip route add {back}"));
+        machines.network().cut(&[1], &[2, 3]);
+        machines.wait_ring(&[2, 3, 4]);
+        machines.network().cut(&[4], &[2, 3]);
+        machines.wait(2, &has_members(2));
+        machines.run_on(&[1, 4], "ip route flush type blackhole");
+        machines.wait(1, &has_members(2));
+        Vec::from_iter(
+            [1, 2]
+                .into_iter()
+                .filter(|&node| happens(&machines, node, IS_QUORATE)),
+        )
+    });
+    assert_eq!(quorate, [vec![1, 2], vec![1]]);
+}
+
+/// The administrator takes the other two for dead, but they are only out of reach.
+fn the_last_of_three_nodes_gets_a_file_of_its_own() {
+    let has_quorum = on_both(|flavour| {
+        let machines = site::running(flavour, 3);
+        machines.network().cut(&[1], &[2, 3]);
+        machines.wait_ring(&[2, 3]);
+        site::configure(&machines, &[1], "");
+        machines.run(1, "systemctl restart corosync");
+        let has_quorum = happens(&machines, 1, IS_QUORATE);
+        machines.run(2, IS_QUORATE);
+
+        // As after `pcs cluster destroy` and `setup`: a new key beside the old state directory.
+        machines.run(
+            1,
+            "systemctl stop corosync && rm /etc/corosync/authkey && corosync-keygen",
+        );
+        site::start(&machines, &[1]);
+        has_quorum
+    });
+    assert_eq!(has_quorum, [true, false]);
+}
+
+/// pcs has written `two_node`, because it does not see the arbiter. corosync has only that setting.
+fn a_pair_with_two_node_loses_its_arbiter_and_its_link() {
+    let quorate = on_both(|flavour| {
+        let mut machines = site::boot(flavour, 3);
+        site::configure(&machines, &[1, 2], "two_node: 1");
+        site::start(&machines, &[1, 2]);
+        if flavour == Flavour::Ours {
+            machines.run(3, "dpkg --install /opt/arbiter.deb");
+            machines.run(
+                1,
+                "corosyncctl arbiter add node3 | ssh node3 corosync-arbiter join",
+            );
+            machines.wait(1, "corosync-quorumtool -si | grep -x 'Total votes: *3'");
+            machines.run_on(
+                &[1, 2],
+                r"sed -i '/two_node/d; /provider/a two_node: 1' /etc/corosync/corosync.conf",
+            );
+            machines.run(1, "corosync-cfgtool -R");
+            assert_eq!(machines.key(1, "quorum.two_node"), "0");
+        }
+        machines.cut_power(3);
+        machines.network().cut(&[1], &[2]);
+        Vec::from_iter([1, 2].into_iter().filter(|&node| {
+            machines.wait(node, &has_members(1));
+            happens(&machines, node, IS_QUORATE)
+        }))
+    });
+    assert_eq!(quorate, [vec![1, 2], vec![]]);
+}
+
+/// The loss ends with the failure, so that it cannot delay the new ring itself. It is random, so
+/// the times are only printed.
+fn a_node_loses_power_while_all_links_are_poor() {
+    for percent in [30, 40, 50] {
+        on_both(|flavour| {
+            let mut machines = site::running(flavour, 3);
+            machines.network().lose(percent);
+            let has_lost_quorum = (0..2).any(|_| {
+                happens(
+                    &machines,
+                    1,
+                    "timeout 5 corosync-quorumtool -si | grep 'Quorate: *No'",
+                )
+            });
+            machines.cut_power(3);
+            let began = Instant::now();
+            machines.network().heal();
+            machines.network().cut(&[3], &[1, 2]);
+            machines.wait_ring(&[1, 2]);
+            format!(
+                "{percent} %: quorum lost before: {has_lost_quorum}; new view after {:.1?}",
+                began.elapsed()
+            )
+        });
+    }
+}
+
+/// That window is so short that a busy machine can miss it, so the results are only printed.
+fn an_outage_ends_between_the_lease_and_the_eviction() {
+    let cases = [6800, 6900, 7000, 7100].map(|ms| {
+        let fault = Fault::Transient {
+            disruption: Disruption::Outage,
+            lasts: Duration::from_millis(ms),
+            times: 1,
+        };
+        Case::new(Configuration::DEFAULT, fault)
+    });
+    for comparison in differential::run(&cases, 1, Duration::ZERO, |_, _| true) {
+        println!("{comparison}");
+    }
+}
