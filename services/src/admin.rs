@@ -28,6 +28,7 @@ use crate::node::{
     effect::{CommandId, Effect},
     outbox::{Action, ExpectedPause, Outbox, RingNeed},
     sync::{Completion, Effectiveness},
+    time_limits::stall_max,
 };
 
 /// The admin service of one node.
@@ -65,7 +66,7 @@ impl Admin {
         Self {
             node: links.node,
             peers: links.peers.iter().map(|peer| peer.node).collect(),
-            restarts: Restarts::default(),
+            restarts: Restarts::new(stall_max(links)),
             pauses: PauseAnnouncements::default(),
             ring: None,
         }
@@ -83,8 +84,9 @@ impl Admin {
         self.pauses.on_ring(out);
     }
 
-    /// Replaces the list of nodes after a reload.
+    /// Replaces the list of nodes and the timeouts after a reload.
     pub(crate) fn reconfigure(&mut self, links: &LinkSettings) {
+        self.restarts.stall_max = stall_max(links);
         self.peers = links.peers.iter().map(|peer| peer.node).collect();
     }
 

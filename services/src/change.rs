@@ -65,6 +65,7 @@ use crate::{
         outbox::{Action, Outbox, Requester, cs_error},
         settings::ExecutiveSettings,
         sync::{Completion, Effectiveness},
+        time_limits::stall_max,
     },
 };
 
@@ -88,7 +89,7 @@ pub(crate) struct Changes {
 /// Inputs from clients and from the daemon.
 impl Changes {
     pub(crate) fn new(settings: &ExecutiveSettings) -> Self {
-        Self {
+        let mut changes = Self {
             me: settings.links.node,
             addresses: settings.addresses.clone(),
             peers: settings.links.peers.iter().map(|peer| peer.node).collect(),
@@ -99,7 +100,14 @@ impl Changes {
             reports: MemberReports::new(settings),
             confirmations: Confirmations::default(),
             removal: Removal::default(),
-        }
+        };
+        changes.set_time_limits(settings);
+        changes
+    }
+
+    fn set_time_limits(&mut self, settings: &ExecutiveSettings) {
+        self.requests.set_stall_max(stall_max(&settings.links));
+        self.confirmations.set_stall_max(stall_max(&settings.links));
     }
 
     /// Makes all nodes apply their own files. A signal has no `client`.
@@ -527,6 +535,7 @@ impl Changes {
         self.addresses.clone_from(&settings.addresses);
         self.peers = settings.links.peers.iter().map(|peer| peer.node).collect();
         self.reports.on_applied(&settings);
+        self.set_time_limits(&settings);
         self.removal.on_applied();
         out.push(Action::Reconfigure(settings));
     }

@@ -176,3 +176,13 @@ impl Daemon {
             .map(|seconds| Duration::from_secs(seconds.into()))
     }
 }
+
+/// The time after which a silent node is evicted, from the keys that both daemons have.
+pub(crate) fn eviction_time(map: &cmap::Client) -> Duration {
+    let time = |name: &str| match map.get(&format!("runtime.config.totem.{name}")) {
+        Ok(cmap::Value::U32(ms)) => Duration::from_millis(ms.into()),
+        _ => Duration::ZERO,
+    };
+    // corosync has no peer timeout.
+    time("peer_timeout").max(time("token") + time("consensus"))
+}

@@ -70,13 +70,16 @@ const QUERY_MAX: Duration = Duration::from_secs(15);
 /// The same for a command. The daemon repeats a change up to five times if the membership changes.
 const COMMAND_MAX: Duration = Duration::from_secs(120);
 
+/// Silent members can stall each of these attempts, and the confirmation, for two peer timeouts.
+const COMMAND_PEER_TIMEOUTS: u32 = 12;
+
 /// No answer of a daemon is longer.
 const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 impl Client {
     /// A client of the daemon with this [instance](crate::instance) name, which waits for it for
     /// `timeout`, but at least a second. A query of all members may take 15 s longer, and a command
-    /// 120 s. This does not connect.
+    /// 120 s and twelve times `totem.peer_timeout`. This does not connect.
     pub fn new(instance: Option<&str>, timeout: Duration) -> Self {
         Self {
             socket: socket_name(crate::instance(instance).as_deref()),
@@ -135,13 +138,16 @@ impl Client {
     /// See [`ClientError`] and [`Command`].
     pub fn run(&self, command: &Command) -> Result<(), ClientError> {
         let body = serde_json::to_vec(command).map_err(failed)?;
+        // If this fails, the command's own request shows why.
+        let peer_timeout_ms = self.node().map_or(0, |state| state.ring.peer_timeout_ms);
+        let stalls = COMMAND_PEER_TIMEOUTS * Duration::from_millis(peer_timeout_ms);
         let until = Instant::now() + self.timeout;
         loop {
             match self.request(
                 Method::POST,
                 "/v1/commands",
                 body.clone(),
-                self.timeout + COMMAND_MAX,
+                self.timeout + COMMAND_MAX + stalls,
             ) {
                 Err(ClientError::Daemon(error))
                     if error.kind == ErrorKind::Busy && Instant::now() < until =>

@@ -418,7 +418,9 @@ fn start(directory: &Path, file: &Path, config: &Config) -> Exit {
         Ok(starting) => starting,
         Err(error) => return failed(&error),
     };
-    let until = Instant::now() + START_MAX;
+    // The next ring may have to wait for a silent member, and for its lease.
+    let limit = START_MAX + 2 * config.executive.links.peer_timeout;
+    let until = Instant::now() + limit;
     let mut lack = Lack::Ring;
     while Instant::now() < until {
         match starting.try_wait() {
@@ -442,7 +444,7 @@ fn start(directory: &Path, file: &Path, config: &Config) -> Exit {
         "corosync: after {} s, this machine {}.\nThe daemon keeps trying; see `corosyncctl \
          status`. To undo the join, run `systemctl stop corosync` here, and `corosyncctl node \
          remove {}` on a member.",
-        START_MAX.as_secs(),
+        limit.as_secs(),
         lack.explain(config),
         config.cluster.local.node
     ));

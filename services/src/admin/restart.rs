@@ -8,7 +8,7 @@
 //! ```
 //!
 //! All members receive the requests in the same order. From the first one until that member is
-//! back, or a minute later, no other member agrees. So two members never restart at the same time,
+//! back, or is overdue, no other member agrees. So two members never restart at the same time,
 //! however many clients request it. Nor does a member agree if the others would have no quorum
 //! without it, counting the quorum device only if it votes for one of them.
 //!
@@ -46,6 +46,8 @@ pub enum Supervisor {
 #[derive(Debug, Default)]
 pub(super) struct Restarts {
     pub(super) supervisor: Supervisor,
+    /// A silent member delays an answer, or the return of a member, by up to this time.
+    pub(super) stall_max: Duration,
     pending: Option<PendingRestart>,
     /// The member that restarts, and how long the others wait for it.
     away: Option<(Member, Instant)>,
@@ -59,12 +61,19 @@ struct PendingRestart {
     until: Instant,
 }
 
-/// After this time, another member may restart even if the last one is not back.
+/// After this time and a stall, another member may restart even if the last one is not back.
 const AWAY_MAX: Duration = Duration::from_secs(60);
 
 const SECOND: &str = "another restart is under way. Wait until that node is back";
 
 impl Restarts {
+    pub(super) fn new(stall_max: Duration) -> Self {
+        Self {
+            stall_max,
+            ..Self::default()
+        }
+    }
+
     /// Requests that a member restarts. The reply follows.
     ///
     /// # Errors
@@ -82,7 +91,7 @@ impl Restarts {
         self.pending = Some(PendingRestart {
             command,
             target,
-            until: now + ANSWER_MAX,
+            until: now + ANSWER_MAX + self.stall_max,
         });
         out.send(AdminMessage::Restart(target).send());
         Ok(())
@@ -110,7 +119,7 @@ impl Restarts {
         // begin during its second.
         let is_first = self.away.is_none_or(|(_, until)| until <= now);
         if is_first {
-            self.away = Some((target, now + AWAY_MAX));
+            self.away = Some((target, now + AWAY_MAX + self.stall_max));
         }
         if target.node != me {
             return;

@@ -3,6 +3,8 @@
 //! A command succeeds when all members of a quorate ring have installed its proposal. Every later
 //! quorate ring has one of them, so the change stays. Otherwise the outcome is unknown.
 
+use std::time::Duration;
+
 use protocol::{Instant, RingId, mutant};
 use tracing::warn;
 
@@ -22,6 +24,8 @@ use crate::node::{
 #[derive(Debug, Default)]
 pub(super) struct Confirmations {
     commands: Vec<Unconfirmed>,
+    /// A silent member delays the reports by up to this time.
+    stall_max: Duration,
 }
 
 /// A command that some member has applied, or may have.
@@ -37,13 +41,17 @@ struct Unconfirmed {
 }
 
 impl Confirmations {
+    pub(super) fn set_stall_max(&mut self, stall_max: Duration) {
+        self.stall_max = stall_max;
+    }
+
     pub(super) fn push(&mut self, now: Instant, client: Requester, goal: Goal, round: &Round) {
         let is_forced = round.proposal().is_some_and(Proposal::is_forced);
         self.commands.push(Unconfirmed {
             client,
             goal,
             // A new key takes a handshake between each two members.
-            until: now + for_members(ANSWER_MAX, round.member_count()),
+            until: now + for_members(ANSWER_MAX, round.member_count()) + self.stall_max,
             may_force_in: is_forced.then_some(round.id().ring),
             has_forced: false,
         });

@@ -3,6 +3,8 @@
 //! A node has one request at a time. Its clients share a plain reload, as long as the files are
 //! read after each of them has asked.
 
+use std::time::Duration;
+
 use api::{Error, ErrorKind};
 use protocol::Instant;
 
@@ -24,6 +26,8 @@ pub(super) struct OwnRequests {
     next: Option<Vec<Requester>>,
     /// The size of the ring. In a large one, the token takes longer to fetch a request.
     members: usize,
+    /// A silent member delays the delivery by up to this time.
+    stall_max: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -61,6 +65,10 @@ pub(super) enum Retry {
 }
 
 impl OwnRequests {
+    pub(super) fn set_stall_max(&mut self, stall_max: Duration) {
+        self.stall_max = stall_max;
+    }
+
     /// Requests a plain reload. A client that waits for one already is refused.
     pub(super) fn reload(&mut self, now: Instant, client: Option<Requester>, out: &mut Outbox) {
         let Some(current) = &mut self.current else {
@@ -113,7 +121,7 @@ impl OwnRequests {
         self.number += 1;
         current.attempts += 1;
         current.progress = RequestProgress::Sent {
-            until: now + for_members(ANSWER_MAX, self.members),
+            until: now + for_members(ANSWER_MAX, self.members) + self.stall_max,
         };
         let message = ChangeMessage::Reload {
             number: self.number,

@@ -613,8 +613,10 @@ fn a_node_that_cannot_check_in_time_says_so() {
 fn a_request_that_is_not_ordered_in_time_is_given_up_and_never_applied() {
     let mut cluster = Cluster::new();
     cluster.ask(1);
+    // Ten seconds, and two peer timeouts.
+    assert_eq!(cluster.nodes[&1].0.poll_timeout(), Some(at(12_000)));
     cluster.with(1, |changes, out| {
-        changes.handle_timeout(at(10_000), &mut Map::default(), out);
+        changes.handle_timeout(at(12_000), &mut Map::default(), out);
     });
     assert_eq!(cluster.take(1), ["CS_ERR_TIMEOUT"]);
     cluster.order();

@@ -30,6 +30,7 @@ use self::plan::Plan;
 pub(crate) use self::{
     check::preview,
     message::{Finding, Host, Implementation, Reply, Request, State},
+    ring::start_time,
 };
 use crate::Failure;
 

@@ -12,7 +12,7 @@ use corosync_client::{
     cmap::{Client, Value},
 };
 
-use crate::node_list::text;
+use crate::{local_daemon::eviction_time, node_list::text};
 
 /// The reasons of each node that has refused it, by nodeid.
 ///
@@ -38,7 +38,7 @@ pub(crate) fn refusals(map: &Client) -> Result<BTreeMap<u32, Vec<String>>, Error
 /// The errors of [`Client::get`].
 pub(crate) fn votes_wait_for(map: &Client) -> Result<Option<String>, Error> {
     const CHANGE_MAX: Duration = Duration::from_secs(10);
-    let until = Instant::now() + CHANGE_MAX;
+    let until = Instant::now() + CHANGE_MAX + 2 * eviction_time(map);
     while matches!(map.get("runtime.quorum.changing"), Ok(Value::U8(1))) {
         if Instant::now() >= until {
             return Ok(Some(

@@ -35,9 +35,10 @@ pub(super) fn run(name: &str, daemon: &Daemon, as_json: bool) -> Result<Exit, Fa
         let text = format!("{label} is in this node's ring already: nothing has changed");
         return Report::new(Outcome::Unchanged, text).print(as_json);
     }
+    let limit = JOIN_MAX + command::stall_max(&state);
     let start = Instant::now();
     let mut is_damped = true;
-    while start.elapsed() < JOIN_MAX {
+    while start.elapsed() < limit {
         if is_damped {
             command::run(daemon, &Command::Admit { node }, "")?;
         }
@@ -63,6 +64,6 @@ pub(super) fn run(name: &str, daemon: &Daemon, as_json: bool) -> Result<Exit, Fa
     };
     Err(Failure::new(format_args!(
         "{label} {state} after {} s: run `corosyncctl doctor`",
-        JOIN_MAX.as_secs()
+        limit.as_secs()
     )))
 }

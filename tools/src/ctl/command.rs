@@ -143,7 +143,7 @@ pub(super) fn tell_applied(
             .as_ref()
             .is_some_and(|quorum| quorum.is_changing)
     };
-    let state = wait(daemon, CHANGE_MAX, |state| !is_changing(state))?;
+    let state = wait_for_ring(daemon, CHANGE_MAX, |state| !is_changing(state))?;
     let unstored = "the nodes have not stored the new votes yet: see `corosyncctl quorum explain`";
     let votes_wait_for = if is_changing(&state) {
         Some(unstored.to_owned())
@@ -228,12 +228,31 @@ pub(super) fn wait(
     }
 }
 
+/// The same for a state that only messages of the ring can bring about.
+pub(super) fn wait_for_ring(
+    daemon: &Daemon,
+    limit: Duration,
+    is_reached: impl Fn(&NodeState) -> bool,
+) -> Result<NodeState, Failure> {
+    let state = daemon.admin().node()?;
+    if is_reached(&state) {
+        return Ok(state);
+    }
+    wait(daemon, limit + stall_max(&state), is_reached)
+}
+
+/// How long silent members can stall the ring: one peer timeout to evict the first, and one for
+/// another that fails while the next ring forms.
+pub(super) fn stall_max(state: &NodeState) -> Duration {
+    2 * Duration::from_millis(state.ring.peer_timeout_ms)
+}
+
 /// How long quorum may take. It is announced when the leases of lost nodes have expired.
 pub(super) const LEASES_MAX: Duration = Duration::from_secs(120);
 
 /// Waits until clients are told that this partition has quorum.
 pub(super) fn await_quorum(daemon: &Daemon) -> Result<(), Failure> {
-    if wait(daemon, LEASES_MAX, |state| state.view.is_quorate)?
+    if wait_for_ring(daemon, LEASES_MAX, |state| state.view.is_quorate)?
         .view
         .is_quorate
     {

@@ -33,7 +33,7 @@ pub(super) fn run(options: &Options, daemon: &Daemon, as_json: bool) -> Result<E
     };
     command::run(daemon, &command, "")?;
     let is_over = |state: &NodeState| options.is_done(state) || state.view.ring != before.view.ring;
-    let after = command::wait(daemon, LEASES_MAX, is_over)?;
+    let after = command::wait_for_ring(daemon, LEASES_MAX, is_over)?;
     if !options.is_done(&after) {
         return Err(Failure::with_code(
             "the members changed during the command: see `corosyncctl quorum explain`, and repeat \

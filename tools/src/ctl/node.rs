@@ -343,7 +343,7 @@ fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Ex
     };
     if let Some(nodeid) = member.filter(|nodeid| *nodeid != own)
         && is_listed(
-            &command::wait(daemon, REMOVAL_MAX, |state| !is_listed(state, nodeid))?,
+            &command::wait_for_ring(daemon, REMOVAL_MAX, |state| !is_listed(state, nodeid))?,
             nodeid,
         )
     {

@@ -262,7 +262,7 @@ fn wait(daemon: &Daemon, target: &Target, rest: &[u32], as_json: bool) -> Result
         BACK_UNDER_PACEMAKER_MAX
     } else {
         BACK_MAX
-    };
+    } + command::stall_max(&target.local);
     let mut lack = not_rejoined(label);
     let mut has_explained = false;
     // Each query makes all nodes send their states, which must not delay the one that rejoins.

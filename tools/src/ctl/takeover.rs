@@ -20,7 +20,7 @@ use self::{progress::Progress, remote::Node};
 use super::Exit;
 use crate::{
     Failure,
-    agent::takeover::{Finding, Implementation, Reply, Request, State},
+    agent::takeover::{Finding, Implementation, Reply, Request, State, start_time},
     pacemaker::HOW_TO_END,
 };
 
@@ -38,12 +38,11 @@ pub(crate) struct Takeover {
 /// How long all nodes may take to confirm that the cluster is complete, before the first daemon
 /// stops.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(5);
-/// How long the nodes may take to form a ring with the other daemon, before all roll back.
-/// corosync's links count as up after a few round trips, whose duration grows with the token
-/// timeout.
-const FORMATION_MAX: Duration = Duration::from_secs(30);
+/// How long the nodes may take to form a ring with the other daemon, in units of [`start_time`].
+/// After that, all roll back.
+const FORMATION_STARTS: u32 = 2;
 /// The same for a rollback. After that, the nodes have to converge on their own.
-const RETURN_MAX: Duration = Duration::from_secs(60);
+const RETURN_STARTS: u32 = 4;
 /// How long pacemaker may take to start, and then to become idle. After that, the nodes wait for it
 /// on their own.
 const PACEMAKER_MAX: Duration = Duration::from_secs(120);
@@ -148,6 +147,7 @@ impl Cluster {
                 format!("all nodes can migrate to {target}"),
             ));
         }
+        let start_time = start_time(self.nodes.len())?;
         if !self.order(
             Request::Begin {
                 target,
@@ -165,9 +165,9 @@ impl Cluster {
         let before = target.other();
         let daemon = if !self.suspend(before) {
             before
-        } else if self.switch(target, FORMATION_MAX) {
+        } else if self.switch(target, FORMATION_STARTS * start_time) {
             target
-        } else if self.switch(before, RETURN_MAX) {
+        } else if self.switch(before, RETURN_STARTS * start_time) {
             before
         } else {
             let text = "the nodes will finish on their own: all will run the same daemon within a \

@@ -143,9 +143,9 @@ fn a_member_that_never_comes_back_is_waited_for_one_minute() {
     let mut ring = Ring::new();
     assert_eq!(ring.restart(&[(1, 2)]).1, [2]);
     ring.form(&[1, 3], None);
-    ring.now = at(59_000);
+    ring.now = at(61_000);
     assert_eq!(ring.restart(&[(1, 3)]).0, [(1, Err(ErrorKind::InProgress))]);
-    ring.now = at(60_000);
+    ring.now = at(62_000);
     assert_eq!(ring.restart(&[(1, 3)]).1, [3]);
 }
 
@@ -255,8 +255,8 @@ fn a_client_is_answered_although_the_member_does_not_answer() {
         if leaves {
             admin.activate(&completion(&[1, 2]), &mut out);
         } else {
-            assert_eq!(admin.poll_timeout(), Some(at(10_000)));
-            admin.handle_timeout(at(10_000), &mut out);
+            assert_eq!(admin.poll_timeout(), Some(at(12_000)));
+            admin.handle_timeout(at(12_000), &mut out);
         }
         assert_eq!(
             outcomes(&out),

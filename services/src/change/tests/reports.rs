@@ -199,9 +199,9 @@ fn a_last_result_in_the_transitional_configuration_leaves_the_outcome_unknown() 
         "it is not repeated"
     );
     assert_eq!(cluster.take(1), ["forget 1"]);
-    assert_eq!(cluster.nodes[&1].0.poll_timeout(), Some(at(10_000)));
+    assert_eq!(cluster.nodes[&1].0.poll_timeout(), Some(at(12_000)));
     cluster.with(1, |changes, out| {
-        changes.handle_timeout(at(10_000), &mut Map::default(), out);
+        changes.handle_timeout(at(12_000), &mut Map::default(), out);
     });
     assert_eq!(cluster.take(1), ["CS_ERR_INTERRUPT"]);
 }

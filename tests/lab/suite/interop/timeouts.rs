@@ -22,6 +22,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [DebianCorosync, Libcpg] delivery_resumes_no_later_after_two_failures,
         [DebianCorosync, Libcpg] a_dead_link_is_shown_no_later,
         [Libcpg] a_node_with_a_round_trip_of_seconds_stays_and_doctor_names_the_delay,
+        [Libcpg] changes_outlast_a_silent_node_with_long_timeouts,
     ]
 }
 
@@ -111,6 +112,31 @@ fn a_node_with_a_round_trip_of_seconds_stays_and_doctor_names_the_delay() {
     );
     let log = cluster.node(1).log();
     assert!(!log.contains("is unreachable"), "{log}");
+}
+
+fn changes_outlast_a_silent_node_with_long_timeouts() {
+    let change = |token_ms, tool, arguments: &str| {
+        let mut cluster = start(Flavour::Ours, 3, 1, token_ms, "");
+        cluster.node_mut(3).pause();
+        let began = Instant::now();
+        let output = cluster.run_on(1, sandbox::program(tool), arguments.split(' '));
+        println!(
+            "token {token_ms}, {tool} {arguments}: {:.1?}",
+            began.elapsed()
+        );
+        assert!(output.status.success(), "{output:?}");
+    };
+    thread::scope(|scope| {
+        for token_ms in [30_000, 60_000] {
+            for (tool, arguments) in [
+                ("corosync-cfgtool", "-R"),
+                ("corosyncctl", "reload"),
+                ("corosyncctl", "config set totem.window_size 40"),
+            ] {
+                scope.spawn(move || change(token_ms, tool, arguments));
+            }
+        }
+    });
 }
 
 fn wait_shown(cluster: &Cluster, tool: &Path, argument: &str, is_shown: impl Fn(&str) -> bool) {

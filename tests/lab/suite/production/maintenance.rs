@@ -24,6 +24,7 @@ pub(super) fn tests() -> Vec<Test> {
     if rounds().is_some() {
         tests.extend(system_tests![
             [MACHINES] a_pair_with_qdevice_and_diskless_sbd_migrates_upgrades_and_rolls_back,
+            [MACHINES] takeover_and_rollback_wait_as_long_as_the_token_timeout_needs,
             [MACHINES] two_node_with_an_sbd_disk_migrates_upgrades_and_rolls_back,
             [MACHINES] takeover_and_restart_are_refused_with_a_remote_node,
             [MACHINES] a_node_that_does_not_return_from_its_restart_keeps_the_resource,
@@ -90,6 +91,20 @@ fn migrate_upgrade_and_roll_back(setup: Setup) {
             testbed.outlast_watchdog()
         },
     );
+}
+
+fn takeover_and_rollback_wait_as_long_as_the_token_timeout_needs() {
+    for totem in ["token: 60000", "token: 30000"] {
+        let setup = Setup {
+            totem,
+            ..Setup::new(Power, ThreeNodes)
+        };
+        on_testbed(setup, |testbed| {
+            println!("{}", testbed.operate(1, "corosyncctl takeover --back")?);
+            println!("{}", testbed.operate(1, "corosyncctl takeover")?);
+            Ok(())
+        });
+    }
 }
 
 /// Node 1 has this site's booth, and the third machine an arbitrator. The other site is down.

@@ -15,10 +15,6 @@ use crate::{Failure, agent::unit::PACEMAKER, pacemaker::HOW_TO_END, say};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Other nodes may still be switching on the leader's last request, or may still hear it. Quorum
-/// that has lasted so long is not about to end for that reason.
-const STABLE_AFTER: Duration = Duration::from_secs(30);
-
 #[derive(Debug)]
 struct Follower {
     had_quorum: bool,
@@ -69,7 +65,9 @@ impl Follower {
     }
 
     fn conclude(&self, plan: &mut Plan, is_complete: bool) -> Result<(), Failure> {
-        let is_stable = is_complete || self.since.elapsed() >= STABLE_AFTER;
+        // Other nodes may still be switching on the leader's last request, or may still hear it.
+        // Quorum that has lasted so long is not about to end for that reason.
+        let is_stable = is_complete || self.since.elapsed() >= 2 * plan.start_time;
         // If pacemaker has never stopped, or has started at a boot, this node has nothing left to
         // decide.
         if !is_stable && plan.may_switch() && !PACEMAKER.is_active()? {
@@ -92,8 +90,8 @@ impl Follower {
         // Nodes that change at different times have to meet, so they stay longer with one of the
         // daemons.
         let stay = match present {
-            Implementation::Corosync => Duration::from_secs(45),
-            Implementation::CorosyncRs => Duration::from_secs(15),
+            Implementation::Corosync => 3 * plan.start_time,
+            Implementation::CorosyncRs => plan.start_time,
         };
         if !plan.may_switch() || self.since.elapsed() < stay {
             return Err(Failure::new(format_args!("{present} has no quorum")));

@@ -1,6 +1,6 @@
 //! The steps of a takeover on this node, and their journal.
 
-use std::{collections::BTreeSet, fs, path::Path};
+use std::{collections::BTreeSet, fs, path::Path, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +22,8 @@ pub(super) struct Plan {
     pub(super) target: Implementation,
     /// The size of the cluster.
     pub(super) nodes: usize,
+    /// See [`ring::start_time`]. Later, there may be no daemon to ask.
+    pub(super) start_time: Duration,
     /// The units beside pacemaker that stop with the daemon, and were running.
     services: BTreeSet<String>,
     state_dir: String,
@@ -54,6 +56,7 @@ impl Plan {
         let plan = Self {
             target,
             nodes,
+            start_time: ring::start_time(nodes)?,
             services: running_services()?,
             state_dir,
             maintenance,

@@ -5,12 +5,32 @@ use std::{collections::BTreeSet, net::ToSocketAddrs as _, time::Duration};
 use corosync_client::quorum;
 
 use super::{Host, Implementation, State};
-use crate::{Failure, agent::unit::COROSYNC, local_daemon::Daemon, node_list, program::run};
+use crate::{
+    Failure,
+    agent::unit::COROSYNC,
+    local_daemon::{Daemon, eviction_time},
+    node_list,
+    program::run,
+};
 
 const ANSWER_SECONDS: u32 = 2;
 
 pub(super) fn daemon() -> Daemon {
     Daemon::default().within(ANSWER_SECONDS)
+}
+
+/// How long either daemon may need from its start to quorum, in a cluster of so many nodes: 15 s
+/// for three with corosync's defaults. The waits of a takeover are multiples of it.
+///
+/// corosync's links come up after most of a token timeout. This daemon waits for the leases of
+/// absent nodes.
+pub(crate) fn start_time(nodes: usize) -> Result<Duration, Failure> {
+    const PROCESS_START: Duration = Duration::from_secs(7);
+    // This daemon may run with shorter defaults than corosync will after a rollback.
+    let default_token = Duration::from_millis(3_000 + 650 * nodes.saturating_sub(2) as u64);
+    let default_consensus = default_token * 12 / 10;
+    let eviction = eviction_time(&Daemon::default().cmap()?);
+    Ok(PROCESS_START + eviction.max(default_token + default_consensus))
 }
 
 /// The implementation that runs, whichever is selected.
