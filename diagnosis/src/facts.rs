@@ -67,7 +67,7 @@ pub struct Pacemaker {
     pub fences: bool,
     /// `maintenance-mode`: it leaves all resources alone.
     pub is_in_maintenance: bool,
-    /// A restart or takeover has begun that maintenance.
+    /// A takeover has begun that maintenance.
     pub is_own_maintenance: bool,
     /// The number of failed actions.
     pub failures: usize,

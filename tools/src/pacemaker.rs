@@ -1,5 +1,5 @@
 //! Pacemaker's maintenance mode, in which the daemon and pacemaker can stop while resources keep
-//! running. The takeover and the restart both use it.
+//! running. The takeover uses it. A restart uses [`standby`].
 //!
 //! ```text
 //! prepare -> begin -> save -> (pacemaker stops and starts) -> restore -> try_end, until it has ended
@@ -10,21 +10,22 @@
 //! found dead. So state that [`Snapshot`] does not know of costs an administrator's attention, but
 //! no resource.
 //!
-//! The maintenance is a property set of its own in the CIB. Only one owner at a time can create it,
-//! and deleting it ends no maintenance of an administrator. It covers the whole cluster: pacemaker
-//! forgets the resources of a node that restarts in single-node maintenance, and would start them
-//! on other nodes, too.
+//! The maintenance is a property set of its own in the CIB, so deleting it ends no maintenance of
+//! an administrator. It covers the whole cluster: pacemaker forgets the resources of a node that
+//! restarts in single-node maintenance, and would start them on other nodes, too.
 
 mod cib;
 mod scheduler;
 mod snapshot;
+pub(crate) mod standby;
+mod status;
 
 use std::{collections::BTreeSet, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::cib::{Cib, uses_fence_device};
-use self::{cib::Placement, snapshot::Snapshot};
+use self::{cib::Placement, snapshot::Snapshot, status::ClusterStatus};
 use crate::{
     Failure, join,
     program::{Program, poll, run},
@@ -34,8 +35,6 @@ use crate::{
 /// whenever it has changed.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct Maintenance {
-    /// The id of the property, by which a node tells its maintenance from another one.
-    id: String,
     /// The nodes that were online. Pacemaker takes the resources of a node that has left for
     /// stopped, so while one of these is missing, it would start them a second time.
     nodes: BTreeSet<String>,
@@ -68,13 +67,12 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 
 impl Maintenance {
     /// Waits until pacemaker is idle. It changes nothing.
-    pub(crate) fn prepare(owner: &str) -> Result<Self, Failure> {
+    pub(crate) fn prepare() -> Result<Self, Failure> {
         let cib = idle_cib_soon()?;
         if let Some(objection) = cib.objection_to_maintenance() {
             return Err(Failure::new(objection));
         }
         Ok(Self {
-            id: format!("{SET}-{owner}"),
             nodes: cib.online,
             placement: scheduler::placement()?,
             snapshot: None,
@@ -82,18 +80,17 @@ impl Maintenance {
     }
 
     /// Puts the cluster into maintenance mode. It may be in that mode after a failure, too.
-    pub(crate) fn begin(&self) -> Result<(), Failure> {
+    pub(crate) fn begin() -> Result<(), Failure> {
         // A pacemaker that starts waits for dc-deadtime before it elects a controller. No latecomer
         // is fenced in this mode.
         let set = format!(
             r#"<cluster_property_set id="{SET}" score="INFINITY">
-                 <nvpair id="{}" name="maintenance-mode" value="true"/>
+                 <nvpair id="{SET}-mode" name="maintenance-mode" value="true"/>
                  <nvpair id="{SET}-deadtime" name="dc-deadtime" value="2s"/>
-               </cluster_property_set>"#,
-            self.id
+               </cluster_property_set>"#
         );
         let cib = idle_cib_soon()?;
-        if cib.maintenance.is_none() {
+        if !cib.has_maintenance {
             run(&[
                 "cibadmin",
                 "--create",
@@ -102,10 +99,6 @@ impl Maintenance {
                 "--xml-text",
                 &set,
             ])?;
-        } else if !self.is_in(&cib) {
-            return Err(Failure::new(
-                "another restart or takeover has not ended its maintenance yet",
-            ));
         }
         if cib.overrides_maintenance {
             // pcs and crmsh leave this behind. It is the default, but it would take precedence.
@@ -114,22 +107,17 @@ impl Maintenance {
             run(&["cibadmin", "--delete", "--xpath", path])?;
         }
         idle_cib_soon()?;
-        self.confirm()
+        Self::confirm()
     }
 
     /// Succeeds if pacemaker can stop now without stopping a resource.
-    pub(crate) fn confirm(&self) -> Result<(), Failure> {
-        if !self.is_in(&Cib::read()?) {
+    pub(crate) fn confirm() -> Result<(), Failure> {
+        if !Cib::read()?.has_maintenance {
             return Err(Failure::new(
                 "pacemaker has left the maintenance mode in the meantime",
             ));
         }
-        let status = run(&["crm_mon", "--one-shot", "--output-as=xml"])?;
-        let status = cib::parse_xml(&status)?;
-        let options = status
-            .descendants()
-            .find(|element| element.has_tag_name("cluster_options"));
-        if options.and_then(|options| options.attribute("maintenance-mode")) != Some("true") {
+        if !ClusterStatus::read()?.is_in_maintenance {
             return Err(Failure::new(
                 "another setting of maintenance-mode in the CIB takes precedence: delete it",
             ));
@@ -159,7 +147,7 @@ impl Maintenance {
                 .map_err(|_| Failure::new("pacemaker has not started on this node yet"))?;
             snapshot.restore_attributes(&cib)?;
             // After the end, an absent ticket is one that an administrator has removed.
-            if self.is_in(&cib) {
+            if cib.has_maintenance {
                 snapshot.restore_tickets(&cib)?;
             }
         }
@@ -175,7 +163,7 @@ impl Maintenance {
 
     fn end(&self) -> Result<Ending, Failure> {
         let cib = idle_cib()?;
-        if !self.is_in(&cib) {
+        if !cib.has_maintenance {
             return Ok(Ending::Ended);
         }
         // With maintenance-mode=false, an administrator has ended it already.
@@ -197,14 +185,10 @@ impl Maintenance {
             cib.version_xpath
         );
         run(&["cibadmin", "--delete", "--xpath", &path])?;
-        if self.is_in(&Cib::read()?) {
+        if Cib::read()?.has_maintenance {
             return Ok(Ending::Waits("the CIB is still changing".to_owned()));
         }
         Ok(Ending::Ended)
-    }
-
-    fn is_in(&self, cib: &Cib) -> bool {
-        cib.maintenance.as_ref() == Some(&self.id)
     }
 }
 
@@ -232,7 +216,7 @@ pub(crate) fn idle_cib() -> Result<Cib, Failure> {
     Ok(cib)
 }
 
-/// Whether a restart or takeover has pacemaker in maintenance mode. `false` if pacemaker does not
+/// Whether a takeover has pacemaker in maintenance mode. `false` if pacemaker does not
 /// answer this user at once.
 pub(crate) fn is_in_own_maintenance() -> bool {
     let path = format!("//cluster_property_set[@id='{SET}']");

@@ -59,12 +59,10 @@ pub(super) fn check(facts: &Facts, found: &mut Found) {
     fencing(pacemaker, local, found);
     if pacemaker.is_own_maintenance {
         // Ending it by hand could start the resources of an absent node a second time.
-        let text =
-            "a restart or takeover keeps pacemaker in maintenance mode, so nothing fails over";
+        let text = "a takeover keeps pacemaker in maintenance mode, so nothing fails over";
         found.add(Warning, Cause::Maintenance, [], text).remedy(
             Investigate,
-            "journalctl -u corosync-restart -u corosync-takeover on each node shows what it waits \
-             for",
+            "journalctl -u corosync-takeover on each node shows what it waits for",
         );
     } else if pacemaker.is_in_maintenance {
         let text = "pacemaker is in maintenance mode and does not manage resources";

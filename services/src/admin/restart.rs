@@ -13,7 +13,7 @@
 //! without it, counting the quorum device only if it votes for one of them.
 //!
 //! Under the package's unit, the member does not leave by itself, because systemd restarts no
-//! daemon that has exited. Root's agent restarts the unit, in pacemaker's maintenance mode if that
+//! daemon that has exited. Root's agent restarts the unit, with the node in standby if pacemaker
 //! runs. If it cannot, it cancels the restart.
 
 use std::time::Duration;

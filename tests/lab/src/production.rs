@@ -178,6 +178,12 @@ impl Testbed {
         })
     }
 
+    /// Begins a fault, for which that node may be fenced, and waits for nothing.
+    pub fn inject(&mut self, victim: NodeNumber, fault: Fault) {
+        self.suspects = vec![victim];
+        fault.inject(&mut self.machines, victim, &self.nodes);
+    }
+
     /// Ends all faults of the network, boots the nodes that are down, and waits until the cluster
     /// is healthy.
     ///

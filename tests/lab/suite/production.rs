@@ -16,6 +16,7 @@ mod differences;
 mod doctor;
 mod faults;
 mod history;
+mod interrupted;
 mod maintenance;
 mod soak;
 mod transient;
@@ -25,6 +26,7 @@ pub(crate) fn tests() -> Vec<Test> {
         transient::tests(),
         faults::tests(),
         maintenance::tests(),
+        interrupted::tests(),
         changes::tests(),
         differences::tests(),
         doctor::tests(),

@@ -2,12 +2,15 @@
 //! depend on that command.
 //!
 //! The daemon asks for it by creating a file. `corosync-restart.path` starts the service as long as
-//! that file or the journal exists, so a maintenance also ends after a crash of the agent or a
-//! reboot.
+//! that file or one of the agent's own exists, so the node also returns to service after a crash of
+//! the agent or a reboot.
 
-use std::{fs, thread, time::Duration};
+use std::{
+    fs, thread,
+    time::{Duration, Instant},
+};
 
-use corosync_client::admin::Command;
+use corosync_client::admin::{Command, NodeState};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -18,8 +21,12 @@ use super::{
 use crate::{
     Failure,
     local_daemon::Daemon,
-    pacemaker::{Ending, HOW_TO_END, Maintenance},
-    program, say, watchdog,
+    pacemaker::{
+        self,
+        standby::{self, Evacuation},
+    },
+    program::{self, poll},
+    say, watchdog,
 };
 
 /// It is in the daemon's directory, so only its existence counts.
@@ -33,42 +40,55 @@ const FAILURE: &str = "/var/lib/corosync-agent/status/failure";
 const EXIT_RESTORED: &str = "32";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-/// The interval while only an administrator can help.
-const HELD_INTERVAL: Duration = Duration::from_secs(2);
+/// How long resources may take to stop and start. Pacemaker's unit allows as much for a shutdown.
+const TRANSITION_MAX: Duration = Duration::from_secs(30 * 60);
+/// How long pacemaker may be idle before it acts on the standby, as with `transition-delay`.
+const REACTION_MAX: Duration = Duration::from_secs(30);
+/// After this time and a stall of the ring, pacemaker starts without quorum.
+const QUORUM_MAX: Duration = Duration::from_secs(30);
+/// How long a busy member may take to report its state.
+const REPORT_MAX: Duration = Duration::from_secs(3);
 
-/// A restart under pacemaker whose maintenance may have begun.
-#[derive(Debug, Deserialize, Serialize)]
-struct Restart {
-    maintenance: Maintenance,
-    /// The agent has stopped pacemaker, and still has to start it.
-    owes_pacemaker: bool,
+/// What the agent has to undo. It is stored before the step.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+enum RestartPhase {
+    InStandby,
+    PacemakerStopped,
 }
 
 pub(super) fn run() -> Result<(), Failure> {
-    if fs::symlink_metadata(REQUEST).is_ok() {
+    let exists = |path| fs::symlink_metadata(path).is_ok();
+    if exists(JOURNAL) || exists(STEP) {
+        conclude(Err(Failure::new("its agent was interrupted")))?;
+    }
+    if exists(REQUEST) {
         // The step comes first, so that the tool never sees a moment without either.
         set_step("checking whether it can restart");
         journal::remove(REQUEST)?;
-        if let Err(failure) = restart() {
-            // This fails if the daemon is down, and then the other members are right to wait for
-            // it.
-            drop(Daemon::default().admin().run(&Command::CancelRestart));
-            report_failure(&failure.message);
-        }
+        conclude(restart())?;
     }
-    if let Some(restart) = journal::load(JOURNAL)? {
-        finish(restart)?;
-    }
-    journal::remove(STEP)?;
     start_after_snapshot()
 }
 
-fn restart() -> Result<(), Failure> {
-    if fs::exists(JOURNAL).unwrap_or(true) {
-        return Err(Failure::new(
-            "its previous restart has not ended pacemaker's maintenance yet",
-        ));
+/// Returns the node to service, however far the restart has come, and tells the tool the result.
+fn conclude(mut result: Result<(), Failure>) -> Result<(), Failure> {
+    if let Some(phase) = journal::load(JOURNAL)? {
+        if let Err(failure) = &result {
+            failure.tell();
+        }
+        result = result.and(resume(phase));
+        journal::remove(JOURNAL)?;
+        result = result.and_then(|()| await_resources());
     }
+    if let Err(failure) = result {
+        // This fails if the daemon is down, and then the other members are right to wait for it.
+        drop(Daemon::default().admin().run(&Command::CancelRestart));
+        report_failure(&failure.message);
+    }
+    journal::remove(STEP)
+}
+
+fn restart() -> Result<(), Failure> {
     let daemon = Daemon::default();
     if let Some(objection) = watchdog::objection_to_leaving(&daemon) {
         return Err(Failure::new(objection));
@@ -92,76 +112,120 @@ fn restart() -> Result<(), Failure> {
     }
 
     set_step("waiting for pacemaker to be idle");
-    let maintenance = Maintenance::prepare(&format!("node-{}", state.node))?;
-    let mut restart = Restart {
-        maintenance,
-        owes_pacemaker: false,
-    };
-    journal::store(JOURNAL, &restart)?;
-    set_step("beginning pacemaker's maintenance");
-    restart.maintenance.begin()?;
-    restart.maintenance.save()?;
-    // The daemons have checked this, but that may be minutes ago.
-    program::run(&[
-        "corosyncctl",
-        "quorum",
-        "what-if",
-        "--lost",
-        &state.node.to_string(),
-    ])
-    .map_err(|_| Failure::new("the other nodes would now have no quorum without it"))?;
-    restart.owes_pacemaker = true;
-    journal::store(JOURNAL, &restart)?;
-    set_step("restarting corosync and pacemaker");
-    restart.maintenance.confirm()?;
-    // Unlike an exit of the daemon, this stops pacemaker and sbd first, so the node is neither
-    // fenced nor reset.
-    COROSYNC.job("restart").map_err(|_| {
-        Failure::new(
-            "corosync has not started again: see journalctl -u corosync there. Pacemaker stays in \
-             maintenance mode until you have started it",
-        )
+    standby::check()?;
+    journal::store(JOURNAL, &RestartPhase::InStandby)?;
+    set_step("in standby, and its resources are moving");
+    standby::begin()?;
+    await_evacuation(&daemon, &state)?;
+
+    // Each stop can take long. If another node fails meanwhile, this one is needed.
+    check_dispensable(&daemon, &state)?;
+    journal::store(JOURNAL, &RestartPhase::PacemakerStopped)?;
+    set_step("stopping pacemaker");
+    PACEMAKER.job("stop")?;
+    check_dispensable(&daemon, &state)?;
+    set_step("restarting corosync");
+    // Unlike an exit of the daemon, this also stops sbd, so the node is not reset.
+    COROSYNC
+        .job("restart")
+        .map_err(|_| Failure::new("corosync has failed to start: see journalctl -u corosync there"))
+}
+
+fn await_evacuation(daemon: &Daemon, before: &NodeState) -> Result<(), Failure> {
+    let start = Instant::now();
+    let mut last_busy = start;
+    while start.elapsed() < TRANSITION_MAX {
+        let now = daemon.admin().node()?;
+        check_members(before, |node| now.is_member(node))?;
+        match standby::evacuation()? {
+            Evacuation::Done => return Ok(()),
+            Evacuation::Busy => last_busy = Instant::now(),
+            Evacuation::Stuck(resource) if last_busy.elapsed() >= REACTION_MAX => {
+                return Err(Failure::new(format_args!(
+                    "pacemaker does not move {resource} away: see crm_mon"
+                )));
+            }
+            Evacuation::Stuck(_) => {}
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+    Err(Failure::new(
+        "pacemaker is still moving its resources: see crm_mon",
+    ))
+}
+
+/// Succeeds if the cluster can do without this node now.
+fn check_dispensable(daemon: &Daemon, before: &NodeState) -> Result<(), Failure> {
+    let node = before.node.to_string();
+    program::run(&["corosyncctl", "quorum", "what-if", "--lost", &node])
+        .map_err(|_| Failure::new("the other nodes would now have no quorum without it"))?;
+    // A node that has just lost power is still a member, so each one has to answer.
+    poll(REPORT_MAX, || {
+        let all = daemon.admin().members(None)?;
+        check_members(before, |node| all.states().any(|state| state.node == node))
     })
 }
 
-/// Waits without a limit until the maintenance has ended.
-fn finish(mut restart: Restart) -> Result<(), Failure> {
-    if restart.owes_pacemaker {
+fn check_members(before: &NodeState, is_present: impl Fn(u32) -> bool) -> Result<(), Failure> {
+    if before.view.members.iter().copied().all(is_present) {
+        return Ok(());
+    }
+    Err(Failure::new(
+        "another node has failed or left in the meantime: see `corosyncctl status`",
+    ))
+}
+
+/// Brings pacemaker on this node back online.
+fn resume(phase: RestartPhase) -> Result<(), Failure> {
+    if phase == RestartPhase::PacemakerStopped {
         set_step("waiting for corosync to start");
         while !COROSYNC.is_active()? {
             thread::sleep(POLL_INTERVAL);
         }
-        // This waits for a restart that is under way. It also starts pacemaker if the daemon's
-        // first start has failed.
+        // This waits for a restart that is under way.
         COROSYNC.job("start")?;
+        await_quorum();
+        set_step("starting pacemaker");
         PACEMAKER.job("start")?;
-        restart.owes_pacemaker = false;
-        journal::store(JOURNAL, &restart)?;
+    } else {
+        set_step("leaving standby");
     }
-    loop {
-        let ending = match restart.maintenance.restore() {
-            Ok(()) => restart.maintenance.try_end(),
-            Err(failure) => Ending::Waits(failure.message),
-        };
-        match ending {
-            Ending::Ended => break,
-            Ending::Waits(reason) => {
-                set_step(&format!("in maintenance mode, because {reason}"));
-                thread::sleep(POLL_INTERVAL);
-            }
-            Ending::WouldHarm(harm) => {
-                if set_step(&format!("in maintenance mode, because {harm}")) {
-                    report_failure(&format!(
-                        "pacemaker stays in maintenance mode, because {harm}"
-                    ));
-                    say(HOW_TO_END);
-                }
-                thread::sleep(HELD_INTERVAL);
-            }
+    await_pacemaker(standby::end)
+}
+
+/// If another node has just failed, the daemon is alone until that one is evicted. A pacemaker that
+/// starts meanwhile never sees it leave. As controller, it would send it actions instead of fencing
+/// it, and wait for their timeouts.
+fn await_quorum() {
+    let start = Instant::now();
+    while let Ok(state) = Daemon::default().admin().node() {
+        let stall_max = 2 * Duration::from_millis(state.ring.peer_timeout_ms);
+        if state.view.is_quorate || start.elapsed() >= QUORUM_MAX + stall_max {
+            return;
         }
+        thread::sleep(POLL_INTERVAL);
     }
-    say("pacemaker's maintenance has ended");
-    journal::remove(JOURNAL)
+}
+
+/// The next node's resources may need those that start here, such as an instance to promote.
+fn await_resources() -> Result<(), Failure> {
+    set_step("online, and its resources are starting");
+    await_pacemaker(|| pacemaker::idle_cib().map(drop))
+}
+
+/// Repeats a step until it succeeds, as long as pacemaker runs.
+fn await_pacemaker(step: impl Fn() -> Result<(), Failure>) -> Result<(), Failure> {
+    let start = Instant::now();
+    while !PACEMAKER.is_inactive()? && !PACEMAKER.has_failed()? {
+        let result = step();
+        if result.is_ok() || start.elapsed() >= TRANSITION_MAX {
+            return result;
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+    Err(Failure::new(
+        "pacemaker does not run there: see systemctl status pacemaker",
+    ))
 }
 
 /// corosync rejoins after a memory snapshot, whereas this daemon has to become a new incarnation.
@@ -176,13 +240,8 @@ fn start_after_snapshot() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns whether it differs from the previous step.
-fn set_step(text: &str) -> bool {
-    let is_new = !fs::read_to_string(STEP).is_ok_and(|last| last.trim_end() == text);
-    if is_new {
-        publish(STEP, text);
-    }
-    is_new
+fn set_step(text: &str) {
+    publish(STEP, text);
 }
 
 fn report_failure(text: &str) {
@@ -192,7 +251,7 @@ fn report_failure(text: &str) {
 
 fn publish(path: &str, text: &str) {
     say(text);
-    // A full disk must not keep the cluster in maintenance mode.
+    // A full disk must not keep the node in standby.
     if let Err(failure) = journal::write(path, text) {
         failure.tell();
     }

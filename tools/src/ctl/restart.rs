@@ -3,7 +3,7 @@
 //! Before each step, all nodes must be in one ring. After it, they must be in one ring again,
 //! synchronised, with quorum and with the votes that they had. Otherwise the command stops and says
 //! what to do. The nodes themselves make sure that no two of them restart at once, and that the
-//! others keep quorum. Each also handles pacemaker's maintenance mode for its own restart, so this
+//! others keep quorum. Each also handles pacemaker's standby for its own restart, so this
 //! command can be killed at any time.
 
 use std::{
@@ -19,7 +19,7 @@ use diagnosis::printable;
 use serde::Serialize;
 
 use super::{Exit, command, print, what_if};
-use crate::{Failure, join, local_daemon::Daemon, pacemaker::HOW_TO_END};
+use crate::{Failure, join, local_daemon::Daemon};
 
 #[derive(Args, Debug)]
 pub(crate) struct Restart {
@@ -32,11 +32,9 @@ pub(crate) struct Restart {
     nodes: Vec<String>,
 }
 
-/// How long a node may take to rejoin.
+/// How long a node may take to rejoin. The time in which it reports a step of its agent does not
+/// count: resources can take many minutes to move, and the agent has limits of its own.
 const BACK_MAX: Duration = Duration::from_secs(60);
-
-/// The same under pacemaker. The node's service waits for pacemaker several times.
-const BACK_UNDER_PACEMAKER_MAX: Duration = Duration::from_secs(300);
 
 /// How long a node may take to report that it can restart.
 const REPORT_MAX: Duration = Duration::from_secs(5);
@@ -145,7 +143,10 @@ fn begin(daemon: &Daemon, members: &[u32], node: u32) -> Result<Target, Failure>
             .zip(state.and_then(files))
             .map(|(state, files)| (state, files.objection_to_restart()))
         {
-            Some((state, None)) => break state.clone(),
+            Some((state, None)) => match restarting(&all) {
+                None => break state.clone(),
+                Some(other) => format!("another restart is under way: wait until {other} is back"),
+            },
             Some((_, Some(obstacle))) => format!(
                 "it could not rejoin: {}. Fix that first. If only the newly installed release \
                  accepts the file, run `systemctl restart corosync` there",
@@ -182,6 +183,12 @@ fn begin(daemon: &Daemon, members: &[u32], node: u32) -> Result<Target, Failure>
         before,
         local,
     })
+}
+
+/// A node whose agent is at work. The daemons do not know how long its resources take to move.
+fn restarting(all: &Members) -> Option<String> {
+    let has_step = |state: &&NodeState| files(state).is_some_and(|it| it.restart_step.is_some());
+    Some(all.local.label(all.states().find(has_step)?.node))
 }
 
 /// Checks that all members are present, with quorum, and that none is about to be paused.
@@ -248,21 +255,12 @@ fn without_device(local: &NodeState, label: &str) -> String {
 /// Waits until the first node of `rest` has rejoined. Returns its version.
 fn wait(daemon: &Daemon, target: &Target, rest: &[u32], as_json: bool) -> Result<String, Failure> {
     let admin = daemon.within(ANSWER_SECONDS).admin();
-    let start = Instant::now();
+    let mut start = Instant::now();
     let label = &target.label;
     let earlier = files(&target.before).and_then(|files| files.restart_failure.as_ref());
     let is_under_pacemaker = target.before.is_shutdown_tracked;
-    if is_under_pacemaker && !as_json {
-        writeln!(
-            io::stdout(),
-            "{label} restarts with pacemaker, in maintenance mode"
-        )?;
-    }
-    let limit = if is_under_pacemaker {
-        BACK_UNDER_PACEMAKER_MAX
-    } else {
-        BACK_MAX
-    } + command::stall_max(&target.local);
+    let limit = BACK_MAX + command::stall_max(&target.local);
+    let mut last_step = String::new();
     let mut lack = not_rejoined(label);
     let mut has_explained = false;
     // Each query makes all nodes send their states, which must not delay the one that rejoins.
@@ -291,11 +289,15 @@ fn wait(daemon: &Daemon, target: &Target, rest: &[u32], as_json: bool) -> Result
                     rest,
                 )
             } else {
-                let text = format!("{label} has restarted, but {failure}.\n{HOW_TO_END}");
+                let text = format!("{label} has restarted, but {failure}");
                 with_rest(Failure::with_code(text, Exit::Unfinished as u8), &rest[1..])
             });
         } else if let Some(step) = &files.restart_step {
-            lack = format!("{label} is still {}", printable(step));
+            start = Instant::now();
+            if is_under_pacemaker && !as_json && *step != last_step {
+                writeln!(io::stdout(), "{label} is {}", printable(step))?;
+                last_step.clone_from(step);
+            }
         } else if state.run != target.before.run {
             match missing(&all, target) {
                 Some(found) => lack = found,
@@ -313,8 +315,7 @@ fn wait(daemon: &Daemon, target: &Target, rest: &[u32], as_json: bool) -> Result
         }
     }
     if is_under_pacemaker {
-        lack +=
-            &format!(". `journalctl -u corosync-restart` there shows the progress.\n{HOW_TO_END}");
+        lack += ". `journalctl -u corosync-restart` there shows the progress";
     }
     Err(with_rest(
         Failure::new(format_args!(

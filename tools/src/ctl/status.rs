@@ -49,7 +49,7 @@ pub(super) fn run(options: &Options, daemon: &Daemon, as_json: bool) -> Result<E
     }
     // Pacemaker tracks shutdowns, so without such a client there is nobody to ask.
     if state.is_shutdown_tracked && pacemaker::is_in_own_maintenance() {
-        let held = "in maintenance mode for a restart or takeover, so nothing fails over";
+        let held = "in maintenance mode for a takeover, so nothing fails over";
         rows.push(field("Pacemaker", Tone::Warning.of(held)));
     }
     text.table(rows);

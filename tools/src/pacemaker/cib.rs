@@ -31,8 +31,8 @@ pub(crate) struct Cib {
     pub(super) probed: Placement,
     /// The state of each ticket.
     pub(super) tickets: BTreeMap<String, Attributes>,
-    /// The id of the maintenance that a restart or takeover has begun.
-    pub(crate) maintenance: Option<String>,
+    /// It has the property set of a takeover.
+    pub(crate) has_maintenance: bool,
     /// `cib-bootstrap-options` turns the maintenance mode off. That set comes before all others,
     /// whatever their score.
     pub(super) overrides_maintenance: bool,
@@ -57,8 +57,8 @@ impl Cib {
     pub(crate) fn objection_to_maintenance(&self) -> Option<String> {
         let node = self.remote.first()?;
         Some(format!(
-            "pacemaker's connection to the remote or guest node {node} would end: restart or \
-             migrate such a cluster by hand"
+            "pacemaker's connection to the remote or guest node {node} would end: migrate such \
+             a cluster by hand"
         ))
     }
 
@@ -93,8 +93,8 @@ impl Cib {
     fn add_properties(&mut self, set: Node<'_, '_>) {
         for pair in set.children() {
             match (value(set, "id"), value(pair, "name")) {
-                (SET, "maintenance-mode") if self.maintenance.is_none() => {
-                    self.maintenance = Some(value(pair, "id").to_owned());
+                (SET, "maintenance-mode") if !self.has_maintenance => {
+                    self.has_maintenance = true;
                     self.without_maintenance.replace_range(set.range(), "");
                     // crm_attribute changes the property in the set where it finds it.
                     self.overrides_maintenance |= !is_true(value(pair, "value"));
@@ -228,8 +228,8 @@ mod tests {
     #[test]
     fn only_our_own_maintenance_is_taken_out() {
         let cib = Cib::parse(TEXT).unwrap();
-        assert_eq!(cib.maintenance.as_deref(), Some("ours"));
+        assert!(cib.has_maintenance);
         let after = Cib::parse(&cib.without_maintenance).unwrap();
-        assert!(after.maintenance.is_none() && after.overrides_maintenance);
+        assert!(!after.has_maintenance && after.overrides_maintenance);
     }
 }

@@ -6,52 +6,58 @@ use lab::{NodeNumber, containers::Containers, sandbox, system_tests};
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::Machines;
-    let mut tests = system_tests![[Machines(&[])] resources_keep_running_and_the_maintenance_ends];
+    let mut tests =
+        system_tests![[Machines(&[])] resources_move_and_only_the_standby_of_the_restart_ends];
     // They take ten minutes. `tests/run restarts` runs them.
     if env::var_os(ROUNDS).is_some() {
         tests.extend(system_tests![
             [Machines(&[])] many_rolling_restarts_of_which_half_are_killed,
-            [Machines(&[])] the_maintenance_lasts_until_the_node_is_back,
+            [Machines(&[])] no_failure_leaves_a_node_in_standby,
         ]);
     }
     tests
 }
 
-fn resources_keep_running_and_the_maintenance_ends() {
+fn resources_move_and_only_the_standby_of_the_restart_ends() {
     let cluster = Cluster::boot();
-    // pcs and crmsh leave this behind, and it would take precedence.
-    cluster
-        .nodes
-        .run(1, "crm_attribute --name maintenance-mode --update false");
-    let report = cluster.nodes.run(1, "corosyncctl restart node2");
+    let nodes = &cluster.nodes;
+    // crmsh leaves this behind.
+    nodes.run(1, "crm_standby --node node2 --update off");
+    let report = nodes.run(1, "corosyncctl restart node2");
     assert!(report.ends_with("1 of 3 nodes have restarted"), "{report}");
-    cluster.nodes.run(1, &format!("! {IS_IN_MAINTENANCE}"));
+    nodes.run(1, "grep -v node2 /shared/started");
     cluster.check();
 
-    // The administrator's maintenance stays. The tool dies during that of the restart.
-    cluster
-        .nodes
-        .run(1, "crm_attribute --name maintenance-mode --update true");
-    let daemon = cluster.nodes.run(1, DAEMON);
-    cluster.nodes.run(
+    for (attribute, refusal) in [
+        ("--name maintenance-mode", "is in maintenance mode"),
+        ("--node node2 --name maintenance", "does not manage"),
+        (
+            "--node node2 --name standby --lifetime reboot",
+            "would end that",
+        ),
+    ] {
+        nodes.run(1, &format!("crm_attribute {attribute} --update true"));
+        nodes.wait(2, &format!("crm_attribute {attribute} --query | grep true"));
+        let report = nodes.run(1, "! corosyncctl restart node2");
+        assert!(report.contains(refusal), "{report}");
+        nodes.run(1, &format!("crm_attribute {attribute} --query | grep true"));
+        nodes.run(1, &format!("crm_attribute {attribute} --delete"));
+    }
+    cluster.check();
+
+    // The administrator's standby stays. The tool dies during the restart.
+    nodes.run(1, "crm_standby --node node1 --update on");
+    let daemon = nodes.run(1, DAEMON);
+    nodes.run(
         3,
         "corosyncctl restart node1 >/dev/null 2>&1 & echo $! >/run/tool",
     );
-    cluster
-        .nodes
-        .wait(1, &format!("[ -e {STEP} ] || [ $({DAEMON}) != {daemon} ]"));
-    cluster.nodes.run(3, "kill -KILL $(cat /run/tool) || true");
-    cluster.nodes.wait(1, &format!("[ ! -e {STEP} ]"));
-    assert_ne!(cluster.nodes.run(1, DAEMON), daemon);
-    assert_eq!(
-        cluster
-            .nodes
-            .run(1, "crm_attribute --name maintenance-mode --query --quiet"),
-        "true"
-    );
-    cluster
-        .nodes
-        .run(1, "crm_attribute --name maintenance-mode --delete");
+    nodes.wait(1, &format!("[ -e {STEP} ] || [ $({DAEMON}) != {daemon} ]"));
+    nodes.run(3, "kill -KILL $(cat /run/tool) || true");
+    nodes.wait(1, &format!("[ ! -e {STEP} ]"));
+    assert_ne!(nodes.run(1, DAEMON), daemon);
+    nodes.run(1, "crm_mon -1 | grep 'node1: standby'");
+    nodes.run(1, "crm_standby --node node1 --delete");
     cluster.check();
 }
 
@@ -97,55 +103,58 @@ fn many_rolling_restarts_of_which_half_are_killed() {
     }
 }
 
-fn the_maintenance_lasts_until_the_node_is_back() {
+fn no_failure_leaves_a_node_in_standby() {
     let mut cluster = Cluster::boot();
-    let fail_restart = |nodes: &Containers| {
-        nodes.run(2, REFUSE_START);
-        nodes.run(1, "corosyncctl restart node2 >/dev/null 2>&1 &");
-        nodes.wait(2, "systemctl is-failed corosync");
+    let hold_in_standby = |nodes: &Containers| {
+        nodes.run(2, "touch /run/hold");
+        nodes.run(
+            1,
+            "(corosyncctl restart node2; echo status $?) >/run/report 2>&1 &",
+        );
+        nodes.wait(1, "crm_mon -1 | grep 'node2: standby'");
     };
-    fail_restart(&cluster.nodes);
+    hold_in_standby(&cluster.nodes);
+    let report = cluster.nodes.run(1, "! corosyncctl restart node3");
+    assert!(report.contains("another restart is under way"), "{report}");
+    cluster.nodes.run(
+        2,
+        "systemctl kill --signal KILL corosync-restart && rm /run/hold",
+    );
+    cluster
+        .nodes
+        .wait(1, "grep 'its agent was interrupted' /run/report");
+    cluster.check();
+
+    // The daemon does not start again, and the agent dies, too.
+    cluster.nodes.run(2, REFUSE_START);
+    cluster
+        .nodes
+        .run(1, "corosyncctl restart node2 >/dev/null 2>&1 &");
+    cluster.nodes.wait(2, "systemctl is-failed corosync");
     cluster
         .nodes
         .run(2, "systemctl kill --signal KILL corosync-restart");
-    cluster.nodes.wait(1, "crm_mon -1 | grep -q 'OFFLINE.*node2' && timeout 5 crmadmin -S $(crmadmin -Dq 2>&1) | grep -q S_IDLE");
-    cluster.nodes.run(1, IS_IN_MAINTENANCE);
+    cluster
+        .nodes
+        .wait(1, "crm_mon -1 | grep 'single.*Started node[13]$'");
     cluster
         .nodes
         .run(2, "rm /etc/refuse && systemctl start corosync");
     cluster.check();
 
-    // A refusal of the node's service reaches the tool.
-    cluster.nodes.run(
-        1,
-        &format!("cibadmin --create --scope crm_config --xml-text '{FOREIGN_SET}'"),
-    );
-    let report = cluster.nodes.run(1, "! corosyncctl restart node3");
-    assert!(report.contains("another restart or takeover"), "{report}");
+    // The node loses its power in standby. The fence agent here can switch nothing off.
     cluster
         .nodes
-        .run(1, &format!("cibadmin --delete --xml-text '{FOREIGN_SET}'"));
-    cluster.check();
-    cluster.nodes.run(1, "corosyncctl restart node3");
-
-    // The node loses its power in the middle.
-    fail_restart(&cluster.nodes);
-    cluster
-        .nodes
-        .run(2, "rm /etc/refuse && systemctl enable corosync");
+        .run(1, "crm_attribute --name stonith-enabled --update false");
+    cluster.nodes.run(2, "systemctl enable corosync pacemaker");
+    hold_in_standby(&cluster.nodes);
     cluster.nodes.cut_power(2);
-    cluster.nodes.run(1, IS_IN_MAINTENANCE);
     cluster.nodes.power_on(&[2]);
-    cluster.nodes.wait(2, &format!("[ ! -e {STEP} ]"));
-    cluster
-        .nodes
-        .run(1, "! cibadmin --query | grep corosync-maintenance");
+    cluster.check();
 }
 
 struct Cluster {
     nodes: Containers,
-    /// The processes of the resources on each node.
-    processes: Vec<String>,
 }
 
 impl Cluster {
@@ -154,16 +163,13 @@ impl Cluster {
         nodes.install_daemon();
         nodes.run_on(&ALL, START);
         nodes.wait(1, "crm_mon -1 | grep -q 'Online: . node1 node2 node3 .'");
-        nodes.run_on(&ALL, "attrd_updater --name ready --update 'yes & \"no\"'");
-        nodes.wait(1, "[ $(cibadmin --query | grep -c 'name=\"ready\"') = 3 ]");
         nodes.run(1, ADD_RESOURCES);
         nodes.wait(1, IS_SUPERVISED);
-        let processes = nodes.run_on(&ALL, PROCESSES);
-        Self { nodes, processes }
+        Self { nodes }
     }
 
-    /// Waits until no restart is under way. Then pacemaker must supervise the same processes as
-    /// before.
+    /// Waits until no restart is under way, and pacemaker runs resources on all nodes again. No node
+    /// may have been fenced, and `single` must never have run twice.
     fn check(&self) {
         for node in ALL {
             self.nodes.wait(
@@ -174,7 +180,7 @@ impl Cluster {
         self.nodes
             .run(1, "! cibadmin --query | grep corosync-maintenance");
         self.nodes.wait(1, IS_SUPERVISED);
-        assert_eq!(self.nodes.run_on(&ALL, PROCESSES), self.processes);
+        self.nodes.run(1, "[ ! -e /shared/twice ]");
         self.nodes.run_on(&ALL, "[ ! -e /run/fenced ]");
     }
 }
@@ -187,15 +193,7 @@ const ROUNDS: &str = "RESTART_ROUNDS";
 /// It exists while a restart is under way.
 const STEP: &str = "/var/lib/corosync-agent/status/step";
 
-const FOREIGN_SET: &str = r#"<cluster_property_set id="corosync-maintenance">
-    <nvpair id="of-another-node" name="maintenance-mode" value="true"/></cluster_property_set>"#;
-
 const DAEMON: &str = "systemctl show --property MainPID --value corosync";
-
-/// With a list of all starts, so that a resource that has run briefly on a second node shows, too.
-const PROCESSES: &str = "systemctl show --property MainPID single everywhere; cat /run/started";
-
-const IS_IN_MAINTENANCE: &str = r#"crm_mon -1 --output-as=xml | grep -q 'maintenance-mode="true"'"#;
 
 /// Whether pacemaker manages all resources, and has nothing to do.
 const IS_SUPERVISED: &str = r#"
@@ -222,10 +220,12 @@ set -e
         printf '[[nodelist.node]]\nnodeid = %s\nname = "node%s"\nring0_addr = "node%s"\n' $node $node $node
     done
 } >/etc/corosync/corosync.toml
-touch /run/started
-for name in single everywhere; do
-    printf '[Service]\nExecStartPre=sh -c "echo %s >>/run/started"\nExecStart=sleep infinity\n' $name >/etc/systemd/system/$name.service
-done
+printf '[Service]\nExecStart=sleep infinity\n' >/etc/systemd/system/everywhere.service
+cat >/etc/systemd/system/single.service <<'END'
+[Service]
+ExecStart=sh -c 'uname -n >>/shared/started; exec 3>/shared/lock; flock --nonblock 3 || touch /shared/twice; exec sleep infinity'
+ExecStop=sh -c 'while [ -e /run/hold ]; do sleep 0.1; done'
+END
 cat >/usr/sbin/fence_record <<'END'
 #!/bin/sh
 case ${2:-$(sed -n 's/^action=//p')} in
@@ -252,8 +252,7 @@ systemctl daemon-reload
 systemctl start pacemaker
 "#;
 
-/// One resource on node 2 and one on each node, with fencing. Both stop on a node that lacks a
-/// transient attribute.
+/// One resource on node 2 and one on each node, with fencing.
 const ADD_RESOURCES: &str = r#"
 cibadmin --modify --allow-create --xml-text '<configuration>
   <resources>
@@ -263,17 +262,12 @@ cibadmin --modify --allow-create --xml-text '<configuration>
       </instance_attributes>
     </primitive>
     <primitive id="single" class="systemd" type="single">
-      <operations><op id="single-monitor" name="monitor" interval="5s"/></operations>
+      <operations><op id="single-monitor" name="monitor" interval="5s"/><op id="single-stop" name="stop" interval="0" timeout="90s"/></operations>
     </primitive>
     <clone id="clone"><primitive id="everywhere" class="systemd" type="everywhere"/></clone>
   </resources>
   <constraints>
     <rsc_location id="place" rsc="single" node="node2" score="50"/>
-    <rsc_location id="needs" rsc-pattern="single|clone">
-      <rule id="needs-rule" score="-INFINITY">
-        <expression id="needs-ready" attribute="ready" operation="ne" value="yes &amp; &quot;no&quot;"/>
-      </rule>
-    </rsc_location>
   </constraints>
 </configuration>'
 "#;

@@ -56,7 +56,8 @@ fn an_arbiter_is_added_and_removed_under_diskless_sbd() {
             testbed.outlast_watchdog()?;
             testbed.fail_over(Fault::PowerLoss)?;
 
-            testbed.operate(1, "corosyncctl restart --rolling")?;
+            testbed.machines.run(1, "corosyncctl restart --rolling");
+            testbed.await_health()?;
             assert_refused(
                 testbed,
                 "corosyncctl takeover --back",

@@ -1,8 +1,8 @@
-//! Takeovers, upgrades and restarts: the resource keeps its process, and no node is fenced or
-//! reset.
+//! Takeovers, upgrades and restarts: no node is fenced or reset, and in a takeover the resource
+//! keeps its process.
 
 use lab::{
-    Flavour, compile,
+    Flavour, NodeNumber, compile,
     production::{
         Fencing::{DisklessSbd, Power, SbdWithDisk},
         Setup, Testbed,
@@ -26,8 +26,8 @@ pub(super) fn tests() -> Vec<Test> {
             [MACHINES] a_pair_with_qdevice_and_diskless_sbd_migrates_upgrades_and_rolls_back,
             [MACHINES] takeover_and_rollback_wait_as_long_as_the_token_timeout_needs,
             [MACHINES] two_node_with_an_sbd_disk_migrates_upgrades_and_rolls_back,
-            [MACHINES] takeover_and_restart_are_refused_with_a_remote_node,
-            [MACHINES] a_node_that_does_not_return_from_its_restart_keeps_the_resource,
+            [MACHINES] a_remote_node_prevents_a_takeover_but_no_restart,
+            [MACHINES] a_node_that_does_not_return_from_its_restart_has_handed_the_resource_over,
         ]);
     }
     tests
@@ -53,9 +53,6 @@ fn migrate_upgrade_and_roll_back(setup: Setup) {
         },
         |testbed| {
             let nodes = testbed.nodes.clone();
-            testbed
-                .machines
-                .run_on(&nodes, r#"attrd_updater --name site --update 'a&b <"c">'"#);
             // With this policy, a moment without quorum resets a node.
             testbed
                 .machines
@@ -65,32 +62,46 @@ fn migrate_upgrade_and_roll_back(setup: Setup) {
                 &format!("crm_ticket --ticket site --grant --force && {NEED_TICKET}"),
             )?;
 
-            println!("{}", testbed.operate(1, "corosyncctl takeover")?);
+            take_over(testbed, 1, "corosyncctl takeover")?;
             testbed
                 .machines
                 .run_on(&nodes, "[ $(corosync-select --running) = corosync-rs ]");
             testbed
                 .machines
                 .run_on(&nodes, "dpkg --install /opt/ours.deb");
-            println!("{}", testbed.operate(2, "corosyncctl restart --rolling")?);
+            println!(
+                "{}",
+                testbed.machines.run(2, "corosyncctl restart --rolling")
+            );
+            testbed.await_health()?;
             testbed.machines.run_on(
                 &nodes,
                 "! readlink /proc/$(pidof -s corosync)/exe | grep deleted",
             );
-            println!("{}", testbed.operate(2, "corosyncctl takeover --back")?);
+            take_over(testbed, 2, "corosyncctl takeover --back")?;
             testbed
                 .machines
                 .run_on(&nodes, "[ $(corosync-select --running) = corosync ]");
-
-            for value in testbed.machines.run_on(
-                &nodes,
-                "crm_attribute --lifetime reboot --name site --query --quiet",
-            ) {
-                assert_eq!(value, r#"a&b <"c">"#);
-            }
             testbed.outlast_watchdog()
         },
     );
+}
+
+/// Transient node attributes must survive the command.
+fn take_over(testbed: &mut Testbed, node: NodeNumber, command: &str) -> Result<(), Violation> {
+    let nodes = testbed.nodes.clone();
+    let query = "crm_attribute --lifetime reboot --name site --query --quiet";
+    for &node in &nodes {
+        testbed
+            .machines
+            .run(node, r#"attrd_updater --name site --update 'a&b <"c">'"#);
+        testbed.await_condition(node, query)?;
+    }
+    println!("{}", testbed.operate(node, command)?);
+    for value in testbed.machines.run_on(&nodes, query) {
+        assert_eq!(value, r#"a&b <"c">"#);
+    }
+    Ok(())
 }
 
 fn takeover_and_rollback_wait_as_long_as_the_token_timeout_needs() {
@@ -168,52 +179,44 @@ fn the_maintenance_lasts_as_long_as_its_end_would_stop_the_resource() {
             let writer = testbed.writer();
             let node = writer.node;
             let other = 3 - node;
-            for command in [
-                "corosyncctl takeover".to_owned(),
-                format!("corosyncctl restart {other}"),
-            ] {
-                // One pacemaker is held, so that the ban certainly comes during the maintenance.
-                testbed.machines.run(other, HOLD_PACEMAKER);
-                testbed.machines.run(
-                    node,
-                    &format!("({command}; echo status $?) >/run/report 2>&1 &"),
-                );
-                testbed.await_condition(node, "test -e /shared/held && cibadmin --query")?;
-                testbed.machines.run(
-                    node,
-                    &format!("crm_resource --ban --resource db-clone --node node{node}"),
-                );
-                testbed.machines.run(node, "rm /shared/held");
-                testbed.await_condition(node, "grep ^status /run/report")?;
+            // One pacemaker is held, so that the ban certainly comes during the maintenance.
+            testbed.machines.run(other, HOLD_PACEMAKER);
+            testbed.machines.run(
+                node,
+                "(corosyncctl takeover; echo status $?) >/run/report 2>&1 &",
+            );
+            testbed.await_condition(node, "test -e /shared/held && cibadmin --query")?;
+            testbed.machines.run(
+                node,
+                &format!("crm_resource --ban --resource db-clone --node node{node}"),
+            );
+            testbed.machines.run(node, "rm /shared/held");
+            testbed.await_condition(node, "grep ^status /run/report")?;
 
-                let report = testbed.machines.run(node, "cat /run/report");
-                assert!(
-                    report.contains(&format!("it would demote db on node{node}, stop db")),
-                    "{report}"
-                );
-                assert!(report.ends_with("status 4"), "{report}");
-                testbed.machines.run(node, IS_IN_MAINTENANCE);
-                for view in ["status", "doctor"] {
-                    testbed.await_condition(
-                        node,
-                        &format!("corosyncctl {view} | grep 'restart or takeover'"),
-                    )?;
-                }
-                testbed.operate(node, "crm_resource --clear --resource db-clone")?;
+            let report = testbed.machines.run(node, "cat /run/report");
+            assert!(
+                report.contains(&format!("it would demote db on node{node}, stop db")),
+                "{report}"
+            );
+            assert!(report.ends_with("status 4"), "{report}");
+            testbed.machines.run(node, IS_IN_MAINTENANCE);
+            for view in ["status", "doctor"] {
                 testbed
-                    .machines
-                    .run(node, "! corosyncctl status | grep maintenance");
-                await_agents(testbed)?;
+                    .await_condition(node, &format!("corosyncctl {view} | grep 'a takeover'"))?;
             }
+            testbed.operate(node, "crm_resource --clear --resource db-clone")?;
+            testbed
+                .machines
+                .run(node, "! corosyncctl status | grep maintenance");
+            await_agents(testbed)?;
+
             // Without a probe, pacemaker would take the resource for stopped, and promote the other
             // instance.
             testbed.operate(
                 node,
                 "crm_attribute --name enable-startup-probes --update false",
             )?;
-            let report = testbed
-                .machines
-                .run(other, &format!("! corosyncctl restart {node}"));
+            let report = testbed.machines.run(other, "! corosyncctl takeover --back");
             assert!(
                 report.contains(&format!("it may still run on node{node}")),
                 "{report}"
@@ -226,11 +229,9 @@ fn the_maintenance_lasts_as_long_as_its_end_would_stop_the_resource() {
     );
 }
 
-/// Pacemaker takes the resource of that node for stopped, and would promote another one.
-fn a_node_that_does_not_return_from_its_restart_keeps_the_resource() {
+fn a_node_that_does_not_return_from_its_restart_has_handed_the_resource_over() {
     on_testbed(Setup::new(DisklessSbd, ThreeNodes), |testbed| {
-        let writer = testbed.writer();
-        let node = writer.node;
+        let node = testbed.writer().node;
         let other = node % 3 + 1;
         testbed
             .machines
@@ -244,7 +245,11 @@ fn a_node_that_does_not_return_from_its_restart_keeps_the_resource() {
             .machines
             .run(node, "systemctl kill --signal KILL corosync-restart");
         testbed.outlast_watchdog()?;
-        testbed.machines.run(other, IS_IN_MAINTENANCE);
+        testbed
+            .machines
+            .run(other, &format!("! {IS_IN_MAINTENANCE}"));
+        let writer = testbed.writer();
+        assert_ne!(writer.node, node);
 
         testbed.operate(
             node,
@@ -257,17 +262,21 @@ fn a_node_that_does_not_return_from_its_restart_keeps_the_resource() {
 
 /// Nothing answers at the remote node's address, but the attempt to connect gives it a state in the
 /// CIB.
-fn takeover_and_restart_are_refused_with_a_remote_node() {
+fn a_remote_node_prevents_a_takeover_but_no_restart() {
     on_testbed(Setup::new(Power, TwoNode), |testbed| {
         let writer = testbed.writer();
         testbed.machines.run(1, ADD_REMOTE_NODE);
         testbed.await_condition(1, "cibadmin --query | grep remote_node=")?;
         testbed.await_health()?;
-        for command in ["takeover --back", "restart node2", "restart node1"] {
-            let report = testbed.operate(1, &format!("! corosyncctl {command}"))?;
-            assert!(report.contains("the remote or guest node far"), "{report}");
-        }
+        let report = testbed.operate(1, "! corosyncctl takeover --back")?;
+        assert!(report.contains("the remote or guest node far"), "{report}");
         assert_eq!(testbed.writer().first_write, writer.first_write);
+        testbed.machines.run(1, "corosyncctl restart --rolling");
+        // The unreachable remote node keeps the cluster from counting as healthy.
+        testbed.await_condition(1, "crm_mon -1 | grep 'Online: . node1 node2 .'")?;
+        testbed.wait("db has moved", |it| {
+            it.writer().first_write > writer.first_write
+        })?;
         await_agents(testbed)
     });
 }

@@ -218,7 +218,7 @@ impl Soak {
                 assert_ne!(self.testbed.key(), before, "the key is new");
             }
             Round::Restart => {
-                // In production, a unit does this in pacemaker's maintenance mode.
+                // In production, a unit does this with the node in standby.
                 self.testbed.stop_pacemaker(mortal);
                 let asked = self.choose(&others);
                 let tool = self

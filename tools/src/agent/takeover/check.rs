@@ -95,9 +95,9 @@ impl Checks {
         if cib.online.len() < nodes {
             self.fault("pacemaker does not run on all nodes; see crm_mon");
         }
-        if cib.maintenance.is_some() {
+        if cib.has_maintenance {
             self.fault(format!(
-                "an earlier restart or takeover has left pacemaker in maintenance mode. {}",
+                "an earlier takeover has left pacemaker in maintenance mode. {}",
                 pacemaker::HOW_TO_END
             ));
         }

@@ -46,7 +46,7 @@ impl Plan {
     pub(super) fn begin(target: Implementation, nodes: usize) -> Result<(), Failure> {
         let _lock = lock(LOCK)?;
         let maintenance = if PACEMAKER.is_active()? {
-            Some(Maintenance::prepare("takeover")?)
+            Some(Maintenance::prepare()?)
         } else {
             None
         };
@@ -88,8 +88,8 @@ impl Plan {
         if HaManager::of_this_machine().disarm()? {
             done.push("the HA manager is disarmed: guests keep running unmanaged".to_owned());
         }
-        if let Some(maintenance) = &self.maintenance {
-            maintenance.begin()?;
+        if self.maintenance.is_some() {
+            Maintenance::begin()?;
             done.push(
                 "pacemaker is in maintenance mode: resources keep running unmanaged".to_owned(),
             );
@@ -106,11 +106,11 @@ impl Plan {
     }
 
     pub(super) fn suspend(&mut self) -> Result<(), Failure> {
-        let Some(maintenance) = &self.maintenance else {
+        if self.maintenance.is_none() {
             return Ok(());
-        };
+        }
         // If the leader has paused for some seconds, the nodes have given the takeover up.
-        maintenance.confirm()?;
+        Maintenance::confirm()?;
         self.is_suspended = true;
         self.store()?;
         PACEMAKER.job("stop")
