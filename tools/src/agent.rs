@@ -39,6 +39,7 @@ enum Task {
 pub(crate) fn main() -> ExitCode {
     crate::run(|task: Task| {
         match task {
+            Task::AwaitFencing if takeover::keeps_sbd_running() => {}
             Task::AwaitFencing => start_delay::await_fencing()?,
             Task::AwaitReset => start_delay::await_reset()?,
             Task::Restart => restart::run()?,

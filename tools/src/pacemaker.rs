@@ -10,6 +10,9 @@
 //! found dead. So state that [`Snapshot`] does not know of costs an administrator's attention, but
 //! no resource.
 //!
+//! **After a failure, it ends as soon as nothing can run twice.** Recovery may have to restart
+//! healthy resources, so that no longer counts as harm. A missing node is fenced first.
+//!
 //! The maintenance is a property set of its own in the CIB, so deleting it ends no maintenance of
 //! an administrator. It covers the whole cluster: pacemaker forgets the resources of a node that
 //! restarts in single-node maintenance, and would start them on other nodes, too.
@@ -22,13 +25,20 @@ mod status;
 
 use std::{collections::BTreeSet, time::Duration};
 
+use config::sbd::Sbd;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::cib::{Cib, uses_fence_device};
-use self::{cib::Placement, snapshot::Snapshot, status::ClusterStatus};
+use self::{
+    cib::Placement,
+    scheduler::Veto,
+    snapshot::Snapshot,
+    status::{ActiveResource, ClusterStatus},
+};
 use crate::{
     Failure, join,
     program::{Program, poll, run},
+    say,
 };
 
 /// One node's record of a maintenance. Its caller stores it before [`begin`](Self::begin), and
@@ -38,8 +48,14 @@ pub(crate) struct Maintenance {
     /// The nodes that were online. Pacemaker takes the resources of a node that has left for
     /// stopped, so while one of these is missing, it would start them a second time.
     nodes: BTreeSet<String>,
-    /// Where resources were running.
-    placement: Placement,
+    /// Those of them that have been fenced since, or that have failed without resources.
+    given_up: BTreeSet<String>,
+    /// What was running.
+    resources: Vec<ActiveResource>,
+    /// [`save`](Self::save) has succeeded. Until it has on all nodes, pacemaker stops on none.
+    is_saved: bool,
+    /// Fencing is enabled, and no maintenance of an administrator suspends it.
+    may_fence: bool,
     /// `Some` from the stop of pacemaker until it has all of that back.
     snapshot: Option<Snapshot>,
 }
@@ -64,6 +80,8 @@ pub(crate) const HOW_TO_END: &str = "The maintenance ends by itself when that is
     cibadmin --delete --xml-text '<cluster_property_set id=\"corosync-maintenance\"/>'";
 
 const IDLE_MAX: Duration = Duration::from_secs(60);
+/// Only against a hang: pacemaker has a timeout for each fence device.
+const FENCING_MAX: Duration = Duration::from_secs(600);
 
 impl Maintenance {
     /// Waits until pacemaker is idle. It changes nothing.
@@ -72,9 +90,13 @@ impl Maintenance {
         if let Some(objection) = cib.objection_to_maintenance() {
             return Err(Failure::new(objection));
         }
+        let status = ClusterStatus::read()?;
         Ok(Self {
             nodes: cib.online,
-            placement: scheduler::placement()?,
+            given_up: BTreeSet::new(),
+            resources: status.resources,
+            is_saved: false,
+            may_fence: status.fences && !status.is_in_maintenance,
             snapshot: None,
         })
     }
@@ -130,7 +152,11 @@ impl Maintenance {
         let cib = Cib::read()?;
         // A node that has come online before the maintenance began may have resources.
         self.nodes.extend(cib.online.iter().cloned());
-        self.placement = scheduler::placement()?;
+        if let Some(node) = self.missing(&cib).first() {
+            return Err(Failure::new(format_args!("pacemaker has lost {node}")));
+        }
+        self.resources = ClusterStatus::read()?.resources;
+        self.is_saved = true;
         self.snapshot = Some(Snapshot::take(&cib, &local_name()?));
         Ok(())
     }
@@ -155,6 +181,26 @@ impl Maintenance {
         Ok(())
     }
 
+    /// Fences the nodes that are not in the ring, so that the maintenance can end without them.
+    /// Only the designated controller does, or a node would be fenced once by each survivor.
+    pub(crate) fn give_up_absent_nodes(&mut self) -> Result<(), Failure> {
+        let cib = idle_cib()?;
+        if !self.is_saved
+            || !cib.has_maintenance
+            || cib.overrides_maintenance
+            || cib.controller != Some(local_name()?)
+        {
+            return Ok(());
+        }
+        for node in self.missing(&cib).difference(&cib.members) {
+            if self.resources.iter().any(|it| it.node == *node) {
+                self.fence(&cib, node)?;
+            }
+            self.given_up.insert(node.clone());
+        }
+        Ok(())
+    }
+
     /// Ends the maintenance if that harms nothing.
     pub(crate) fn try_end(&self) -> Ending {
         self.end()
@@ -167,17 +213,10 @@ impl Maintenance {
             return Ok(Ending::Ended);
         }
         // With maintenance-mode=false, an administrator has ended it already.
-        if !cib.overrides_maintenance {
-            if !self.nodes.is_subset(&cib.online) {
-                let missing = join(self.nodes.difference(&cib.online), ", ");
-                return Ok(Ending::Waits(format!(
-                    "pacemaker is not back on {missing}, where resources may still run"
-                )));
-            }
-            let harm = scheduler::harmful_actions(&cib, &self.placement)?;
-            if !harm.is_empty() {
-                return Ok(Ending::WouldHarm(format!("it would {}", harm.join(", "))));
-            }
+        if !cib.overrides_maintenance
+            && let Some(obstacle) = self.obstacle(&cib)?
+        {
+            return Ok(obstacle);
         }
         // Only from the version that the scheduler has seen: a node may have begun to leave since.
         let path = format!(
@@ -189,6 +228,79 @@ impl Maintenance {
             return Ok(Ending::Waits("the CIB is still changing".to_owned()));
         }
         Ok(Ending::Ended)
+    }
+
+    /// Why the maintenance has to continue.
+    fn obstacle(&self, cib: &Cib) -> Result<Option<Ending>, Failure> {
+        let missing = self.missing(cib);
+        if !missing.is_empty() {
+            // Pacemaker still knows what ran there, and sbd is armed: an ordinary failure.
+            if !self.is_saved && missing.is_disjoint(&cib.shut_down) {
+                return Ok(None);
+            }
+            return Ok(Some(Ending::Waits(format!(
+                "pacemaker is not back on {}, where resources may still run",
+                join(&missing, ", ")
+            ))));
+        }
+        let status = ClusterStatus::read()?;
+        let mut needs_recovery = !self.given_up.is_empty();
+        let mut placement = Placement::new();
+        for resource in self.resources.iter().filter(|it| !it.has_failed) {
+            let nodes = placement.entry(resource.name.clone()).or_default();
+            if !self.given_up.contains(&resource.node) {
+                nodes.insert(resource.node.clone());
+            }
+            let probed = cib.probed.get(&resource.name);
+            let is_probed = probed.is_some_and(|nodes| nodes.contains(&resource.node));
+            needs_recovery |= is_probed && !status.still_runs(resource);
+        }
+        let veto = if needs_recovery {
+            Veto::SecondStart
+        } else {
+            Veto::AnyInterruption
+        };
+        let harm = scheduler::harmful_actions(cib, &placement, veto)?;
+        Ok((!harm.is_empty()).then(|| Ending::WouldHarm(format!("it would {}", harm.join(", ")))))
+    }
+
+    /// The nodes for which the maintenance waits.
+    fn missing(&self, cib: &Cib) -> BTreeSet<String> {
+        let awaited = self.nodes.difference(&self.given_up);
+        awaited
+            .filter(|node| !cib.online.contains(*node))
+            .cloned()
+            .collect()
+    }
+
+    /// Returns when a node is certainly off, although its pacemaker may have been stopped.
+    fn fence(&self, cib: &Cib, node: &str) -> Result<(), Failure> {
+        let refusal = |why: &str| {
+            Err(Failure::new(format_args!(
+                "{node} is missing and may still run resources, but {why}. {HOW_TO_END}"
+            )))
+        };
+        if !self.may_fence {
+            return refusal("fencing was disabled, or suspended by your own maintenance");
+        }
+        // Pacemaker would report success after a mere wait, even beside a device that has failed.
+        let timeout = cib.watchdog_timeout.as_deref().unwrap_or_default();
+        let trusts_watchdog = timeout.contains(|digit| matches!(digit, '1'..='9'));
+        if trusts_watchdog || Sbd::of_this_machine().is_some_and(|sbd| sbd.is_diskless) {
+            return refusal("sbd's watchdog does not reset a node whose pacemaker has stopped");
+        }
+        say(&format!(
+            "fencing {node}, which has failed during the takeover"
+        ));
+        let action = if cib.fencing_powers_off {
+            "--fence"
+        } else {
+            "--reboot"
+        };
+        Program::new(&["stonith_admin", action, node])
+            .within(FENCING_MAX)
+            .run()
+            .map(drop)
     }
 }
 

@@ -25,13 +25,13 @@ use std::{
     thread,
 };
 
-pub(super) use self::follower::finish_alone;
 use self::plan::Plan;
 pub(crate) use self::{
     check::preview,
     message::{Finding, Host, Implementation, Reply, Request, State},
     ring::start_time,
 };
+pub(super) use self::{follower::finish_alone, plan::keeps_sbd_running};
 use crate::Failure;
 
 /// Answers each line of the standard input with one line, until the input ends. An empty line only

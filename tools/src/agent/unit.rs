@@ -46,6 +46,19 @@ impl Unit<'_> {
             .map(drop)
     }
 
+    /// Stops it, but no unit that requires it or is a part of it.
+    pub(super) fn stop_alone(self) -> Result<(), Failure> {
+        Program::new(&[
+            "systemctl",
+            "stop",
+            "--job-mode=ignore-requirements",
+            self.0,
+        ])
+        .within(Duration::ZERO)
+        .run()
+        .map(drop)
+    }
+
     /// Starts it without waiting: a daemon may wait for its address, and sbd for `SBD_DELAY_START`.
     pub(super) fn begin_start(self) -> Result<(), Failure> {
         // Otherwise its limit of starts may apply. This fails for a unit that is not loaded, which

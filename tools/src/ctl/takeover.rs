@@ -177,7 +177,8 @@ impl Cluster {
         if let Err(reason) = self.resume() {
             let text = format!(
                 "the cluster runs {daemon}, but pacemaker stays in maintenance mode, because \
-                 {reason}.\n{HOW_TO_END}"
+                 {reason}.\nThe nodes continue on their own, and fence a missing node where that \
+                 is safe: see journalctl -u corosync-takeover.\n{HOW_TO_END}"
             );
             return Ok(Outcome::new(Exit::Unfinished, "unfinished", text));
         }
@@ -228,6 +229,7 @@ impl Cluster {
             }
         }
         self.gather(daemon, CONFIRMATION_MAX)
+            && self.lost().is_none()
             && self.order(Request::Save, "the state of the cluster manager is saved")
             && self.order(Request::Suspend, "ready to switch")
     }
@@ -244,32 +246,39 @@ impl Cluster {
 
     /// Starts pacemaker, and ends the maintenance. The error says why it continues.
     fn resume(&mut self) -> Result<(), String> {
-        let deadline = Instant::now() + PACEMAKER_MAX;
+        let start = Instant::now();
         for request in [Request::Resume, Request::Restore] {
             while let Some(late) = self
                 .ask(request)
                 .iter()
                 .find(|answer| !matches!(answer.reply, Reply::Done(_)))
             {
-                if Instant::now() >= deadline {
+                if start.elapsed() >= self.pacemaker_max() {
                     return Err(format!("of {}: {}", late.node, reason(&late.reply)));
                 }
                 thread::sleep(POLL_INTERVAL);
             }
         }
-        // Pacemaker waits for a lost node, and the administrator should hear of that soon.
-        let deadline = Instant::now()
-            + if self.lost().is_some() {
-                CONFIRMATION_MAX
-            } else {
-                PACEMAKER_MAX
-            };
+        let start = Instant::now();
         loop {
             match self.ask_one(Request::Supervise) {
                 Reply::Done(_) => return Ok(()),
-                Reply::Failed(_) if Instant::now() < deadline => thread::sleep(POLL_INTERVAL),
+                Reply::Failed(_) if start.elapsed() < self.pacemaker_max() => {
+                    thread::sleep(POLL_INTERVAL);
+                    // Only a request shows that a connection has ended.
+                    self.ask(Request::State);
+                }
                 other => return Err(reason(&other).to_owned()),
             }
+        }
+    }
+
+    /// The nodes deal with a lost one on their own, but only when this command has ended.
+    fn pacemaker_max(&self) -> Duration {
+        if self.lost().is_some() {
+            CONFIRMATION_MAX
+        } else {
+            PACEMAKER_MAX
         }
     }
 

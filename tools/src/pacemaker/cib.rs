@@ -23,6 +23,10 @@ pub(crate) struct Cib {
     pub(super) controller: Option<String>,
     /// The cluster nodes on which pacemaker has joined, and is not shutting down.
     pub(crate) online: BTreeSet<String>,
+    /// The nodes in the ring, with or without pacemaker.
+    pub(super) members: BTreeSet<String>,
+    /// The nodes on which pacemaker was told to stop, and that it has not fenced since.
+    pub(super) shut_down: BTreeSet<String>,
     /// Remote and guest nodes.
     pub(super) remote: BTreeSet<String>,
     /// The transient attributes of each node that are worth keeping.
@@ -40,6 +44,8 @@ pub(crate) struct Cib {
     pub(crate) watchdog_timeout: Option<String>,
     /// `fence-reaction` is `panic`.
     pub(crate) panics_when_fenced: bool,
+    /// `stonith-action` keeps a fenced node off.
+    pub(super) fencing_powers_off: bool,
     /// The whole text, as it will be after that maintenance.
     pub(super) without_maintenance: String,
 }
@@ -105,6 +111,9 @@ impl Cib {
                 (_, "fence-reaction" | "fencing-reaction") => {
                     self.panics_when_fenced = value(pair, "value").eq_ignore_ascii_case("panic");
                 }
+                (_, "stonith-action" | "fencing-action") => {
+                    self.fencing_powers_off = value(pair, "value") != "reboot";
+                }
                 (_, "stonith-watchdog-timeout" | "fencing-watchdog-timeout") => {
                     self.watchdog_timeout = Some(value(pair, "value").to_owned());
                 }
@@ -133,6 +142,14 @@ impl Cib {
             self.remote.insert(name.clone());
         } else if value(state, "join") == "member" && is_running && !is_leaving {
             self.online.insert(name.clone());
+        }
+        if !matches!(value(state, "in_ccm"), "" | "false" | "0") {
+            self.members.insert(name.clone());
+        }
+        // Fencing erases a node's resource history, and a shutdown does not.
+        let has_history = state.children().any(|child| child.has_tag_name("lrm"));
+        if is_leaving || (value(state, "expected") != "member" && has_history) {
+            self.shut_down.insert(name.clone());
         }
         if value(state, "id") == controller_id {
             self.controller = Some(name.clone());
@@ -202,7 +219,9 @@ mod tests {
         </instance_attributes></transient_attributes></node_state>
         <node_state id="2" uname="beta" crmd="1798000000" join="member"/>
         <node_state id="3" uname="leaving" crmd="online" join="member"><nvpair name="shutdown" value="1798000000"/></node_state>
-        <node_state id="4" uname="lost" crmd="0" join="member"/>
+        <node_state id="4" uname="lost" crmd="0" in_ccm="0" join="member" expected="member"><lrm/></node_state>
+        <node_state id="5" uname="stopped" crmd="offline" in_ccm="true" expected="down"><lrm/></node_state>
+        <node_state id="6" uname="fenced" crmd="offline" in_ccm="false" expected="down"/>
         <node_state id="far" uname="far" remote_node="true"/>
         <tickets><ticket_state id="site" granted="true"/></tickets>
       </status></cib>"##;
@@ -211,6 +230,8 @@ mod tests {
     fn a_node_that_is_leaving_or_lost_is_not_online() {
         let cib = Cib::parse(TEXT).unwrap();
         assert_eq!(Vec::from_iter(cib.online), ["alpha", "beta"]);
+        assert_eq!(Vec::from_iter(cib.shut_down), ["leaving", "stopped"]);
+        assert_eq!(Vec::from_iter(cib.members), ["stopped"]);
         assert_eq!(Vec::from_iter(cib.remote), ["far"]);
         assert_eq!(cib.controller.as_deref(), Some("beta"));
     }

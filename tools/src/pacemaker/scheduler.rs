@@ -5,34 +5,25 @@ use std::{collections::BTreeSet, fs};
 use roxmltree::Node;
 
 use super::cib::{Cib, Placement, parse_xml, resource_name, value};
-use crate::{
-    Failure,
-    program::{Program, run},
-};
+use crate::{Failure, join, program::Program};
 
-/// Where resources run without a failure.
-pub(super) fn placement() -> Result<Placement, Failure> {
-    let status = run(&["crm_mon", "--one-shot", "--output-as=xml"])?;
-    let mut placement = Placement::new();
-    for resource in parse_xml(&status)?.descendants() {
-        if resource.has_tag_name("resource") && value(resource, "failed") != "true" {
-            for node in resource
-                .children()
-                .filter(|child| child.has_tag_name("node"))
-            {
-                placement
-                    .entry(resource_name(resource).to_owned())
-                    .or_default()
-                    .insert(value(node, "name").to_owned());
-            }
-        }
-    }
-    Ok(placement)
+/// Which actions keep the maintenance from ending.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Veto {
+    /// All services run, so none may be interrupted.
+    AnyInterruption,
+    /// A node or resource has failed. Its recovery may stop, move or fence others, but it must not
+    /// run anything twice.
+    SecondStart,
 }
 
 /// What would interrupt a service or run it twice after the maintenance, such as
 /// `stop db on alpha`.
-pub(super) fn harmful_actions(cib: &Cib, before: &Placement) -> Result<Vec<String>, Failure> {
+pub(super) fn harmful_actions(
+    cib: &Cib,
+    before: &Placement,
+    veto: Veto,
+) -> Result<Vec<String>, Failure> {
     let failed = |error| {
         Failure::new(format_args!(
             "cannot get the scheduler's plan through /run: {error}"
@@ -56,10 +47,16 @@ pub(super) fn harmful_actions(cib: &Cib, before: &Placement) -> Result<Vec<Strin
         &fs::read_to_string(graph.path()).map_err(failed)?,
         before,
         &cib.probed,
+        veto,
     )
 }
 
-fn harm_in(graph: &str, before: &Placement, probed: &Placement) -> Result<Vec<String>, Failure> {
+fn harm_in(
+    graph: &str,
+    before: &Placement,
+    probed: &Placement,
+    veto: Veto,
+) -> Result<Vec<String>, Failure> {
     let graph = parse_xml(graph)?;
     // The same elements also stand below `trigger`, as the conditions of other actions.
     let sets = graph
@@ -67,15 +64,23 @@ fn harm_in(graph: &str, before: &Placement, probed: &Placement) -> Result<Vec<St
         .filter(|element| element.has_tag_name("action_set"));
     let harm: BTreeSet<String> = sets
         .flat_map(|set| set.children())
-        .filter_map(|action| harm_of(action, before, probed))
+        .filter_map(|action| harm_of(action, before, probed, veto))
         .collect();
     Ok(Vec::from_iter(harm))
 }
 
-fn harm_of(action: Node<'_, '_>, before: &Placement, probed: &Placement) -> Option<String> {
+fn harm_of(
+    action: Node<'_, '_>,
+    before: &Placement,
+    probed: &Placement,
+    veto: Veto,
+) -> Option<String> {
     let child = |name: &str| action.children().find(|child| child.has_tag_name(name));
     let node = value(action, "on_node");
     let verb = match value(action, "operation") {
+        "start" => "start",
+        "promote" => "promote",
+        _ if veto == Veto::SecondStart => return None,
         "stonith" => {
             let is_unfencing =
                 child("attributes").is_some_and(|it| value(it, "CRM_meta_stonith_action") == "on");
@@ -85,8 +90,6 @@ fn harm_of(action: Node<'_, '_>, before: &Placement, probed: &Placement) -> Opti
                 Some(format!("fence {node}"))
             };
         }
-        "start" => "start",
-        "promote" => "promote",
         "stop" => "stop",
         "demote" => "demote",
         "migrate_to" => "migrate",
@@ -101,7 +104,7 @@ fn harm_of(action: Node<'_, '_>, before: &Placement, probed: &Placement) -> Opti
     }
     let name = resource_name(resource);
     if matches!(verb, "start" | "promote") {
-        return objection_to_start(name, before, probed)
+        return objection_to_start(name, before, probed, veto)
             .map(|why| format!("{verb} {name} on {node} ({why})"));
     }
     Some(format!("{verb} {name} on {node}"))
@@ -109,17 +112,25 @@ fn harm_of(action: Node<'_, '_>, before: &Placement, probed: &Placement) -> Opti
 
 /// A start or promotion is harmless only if the resource was running, and pacemaker has looked for
 /// it there since.
-fn objection_to_start(resource: &str, before: &Placement, probed: &Placement) -> Option<String> {
+fn objection_to_start(
+    resource: &str,
+    before: &Placement,
+    probed: &Placement,
+    veto: Veto,
+) -> Option<String> {
     let Some(nodes) = before.get(resource) else {
+        if veto == Veto::SecondStart && probed.contains_key(resource) {
+            return None;
+        }
         // With on-fail=stop, only a failed action kept it down, and pacemaker forgets those when it
         // stops.
         return Some("it was stopped or had failed".to_owned());
     };
-    let unprobed = nodes.iter().find(|node| {
-        probed
-            .get(resource)
-            .is_none_or(|nodes| !nodes.contains(*node))
-    })?;
+    let is_probed = |node: &String| probed.get(resource).is_some_and(|it| it.contains(node));
+    let unprobed = join(nodes.iter().filter(|node| !is_probed(node)), ", ");
+    if unprobed.is_empty() {
+        return None;
+    }
     Some(format!(
         "it may still run on {unprobed}: let enable-startup-probes and resource-discovery allow a \
          probe there"
@@ -156,7 +167,13 @@ mod tests {
             "<graph><action_set>{}</action_set></graph>",
             actions.concat()
         );
-        let harm = harm_in(&graph, &web_on("beta"), &web_on("beta")).unwrap();
+        let harm = harm_in(
+            &graph,
+            &web_on("beta"),
+            &web_on("beta"),
+            Veto::AnyInterruption,
+        )
+        .unwrap();
         assert_eq!(
             harm,
             [
@@ -166,17 +183,45 @@ mod tests {
                 "stop ip on alpha"
             ]
         );
+        let in_recovery =
+            |probed| harm_in(&graph, &web_on("beta"), &web_on(probed), Veto::SecondStart).unwrap();
+        assert!(in_recovery("beta").is_empty());
+        assert!(in_recovery("alpha")[0].contains("may still run on beta"));
         assert!(
-            harm_in("", &web_on("beta"), &web_on("beta")).is_err(),
+            harm_in("", &web_on("beta"), &web_on("beta"), Veto::AnyInterruption).is_err(),
             "no plan is not an empty plan"
         );
     }
 
     #[test]
     fn a_resource_starts_only_if_it_was_running_and_has_been_probed_there() {
-        assert!(objection_to_start("web", &web_on("beta"), &web_on("alpha")).is_some());
-        assert!(objection_to_start("web", &web_on("beta"), &Placement::new()).is_some());
-        assert!(objection_to_start("web", &Placement::new(), &web_on("beta")).is_some());
+        assert!(
+            objection_to_start(
+                "web",
+                &web_on("beta"),
+                &web_on("alpha"),
+                Veto::AnyInterruption
+            )
+            .is_some()
+        );
+        assert!(
+            objection_to_start(
+                "web",
+                &web_on("beta"),
+                &Placement::new(),
+                Veto::AnyInterruption
+            )
+            .is_some()
+        );
+        assert!(
+            objection_to_start(
+                "web",
+                &Placement::new(),
+                &web_on("beta"),
+                Veto::AnyInterruption
+            )
+            .is_some()
+        );
     }
 
     fn web_on(node: &str) -> Placement {

@@ -12,6 +12,8 @@ use crate::{Failure, program::run};
 #[derive(Debug, Default)]
 pub(super) struct ClusterStatus {
     pub(super) is_in_maintenance: bool,
+    /// `stonith-enabled`.
+    pub(super) fences: bool,
     /// The cluster nodes on which pacemaker may start resources.
     pub(super) available: BTreeSet<String>,
     /// Without fence devices, which work wherever they "run".
@@ -24,6 +26,8 @@ pub(super) struct ActiveResource {
     pub(super) name: String,
     pub(super) node: String,
     pub(super) is_managed: bool,
+    pub(super) is_promoted: bool,
+    pub(super) has_failed: bool,
 }
 
 impl ClusterStatus {
@@ -36,7 +40,10 @@ impl ClusterStatus {
         for element in parse_xml(text)?.descendants() {
             let is = |name| value(element, name) == "true";
             match element.tag_name().name() {
-                "cluster_options" => status.is_in_maintenance = is("maintenance-mode"),
+                "cluster_options" => {
+                    status.is_in_maintenance = is("maintenance-mode");
+                    status.fences = is("stonith-enabled");
+                }
                 "node" if value(element, "type") == "member" && is("online") => {
                     let obstacles = ["standby", "maintenance", "pending", "unclean", "shutdown"];
                     if !obstacles.into_iter().any(is) {
@@ -50,6 +57,16 @@ impl ClusterStatus {
         Ok(status)
     }
 
+    /// Whether a resource still runs on that node, and has kept its promotion.
+    pub(super) fn still_runs(&self, before: &ActiveResource) -> bool {
+        self.resources.iter().any(|now| {
+            now.name == before.name
+                && now.node == before.node
+                && !now.has_failed
+                && (now.is_promoted || !before.is_promoted)
+        })
+    }
+
     fn add_resource(&mut self, resource: Node<'_, '_>) {
         if value(resource, "resource_agent").starts_with("stonith:") {
             return;
@@ -59,6 +76,8 @@ impl ClusterStatus {
                 name: resource_name(resource).to_owned(),
                 node: value(node, "name").to_owned(),
                 is_managed: value(resource, "managed") == "true",
+                is_promoted: matches!(value(resource, "role"), "Promoted" | "Master"),
+                has_failed: value(resource, "failed") == "true",
             });
         }
     }

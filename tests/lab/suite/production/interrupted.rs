@@ -6,10 +6,10 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use lab::{
-    NodeNumber,
+    Flavour, NodeNumber,
     production::{
         Fault,
-        Fencing::{self, DisklessSbd, Power},
+        Fencing::{self, DisklessSbd, Power, SbdWithDisk},
         Setup, Testbed,
         Topology::ThreeNodes,
         Violation,
@@ -23,10 +23,15 @@ use super::{MACHINES, on_testbed, rounds};
 pub(super) fn tests() -> Vec<Test> {
     let mut tests = system_tests![
         [MACHINES] a_restart_does_not_delay_power_fencing,
+        [MACHINES] a_takeover_fences_a_node_that_loses_power,
     ];
     if rounds().is_some() {
         tests.extend(system_tests![
             [MACHINES] a_restart_does_not_delay_diskless_sbd,
+            [MACHINES] a_takeover_fences_a_node_that_is_cut_off_through_the_sbd_disk,
+            [MACHINES] a_takeover_leaves_an_early_failure_to_diskless_sbd,
+            [MACHINES] a_takeover_waits_for_a_node_that_diskless_sbd_does_not_reset,
+            [MACHINES] a_takeover_ends_for_a_resource_that_has_died,
         ]);
     }
     tests
@@ -84,6 +89,114 @@ fn lose_power_during_restarts(fencing: Fencing) {
     });
 }
 
+fn a_takeover_fences_a_node_that_loses_power() {
+    fail_during_takeover(Power, Fault::PowerLoss, "ready to switch", Leader::Survives);
+    if rounds().is_some() {
+        fail_during_takeover(Power, Fault::PowerLoss, "is saved", Leader::Survives);
+        fail_during_takeover(Power, Fault::PowerLoss, "has been stopped", Leader::Fails);
+    }
+}
+
+/// The node keeps writing, and tries both daemons, until sbd finds the message.
+fn a_takeover_fences_a_node_that_is_cut_off_through_the_sbd_disk() {
+    fail_during_takeover(SbdWithDisk, Fault::Cut, "ready to switch", Leader::Survives);
+}
+
+fn a_takeover_leaves_an_early_failure_to_diskless_sbd() {
+    fail_during_takeover(DisklessSbd, Fault::PowerLoss, "prepared", Leader::Survives);
+}
+
+/// What becomes of the node that runs the command.
+#[derive(Clone, Copy, Debug)]
+enum Leader {
+    Survives,
+    Fails,
+}
+
+/// The node with `db` fails when the command has reported `step`, and stays away.
+fn fail_during_takeover(fencing: Fencing, fault: Fault, step: &str, leader: Leader) {
+    on_testbed(on_corosync(fencing), |testbed| {
+        add_app(testbed)?;
+        // The sample saves the time for this, and so has a stricter limit.
+        let mut plain = Duration::ZERO;
+        if rounds().is_some() {
+            plain = outage(testbed, fault)?;
+            testbed.await_health()?;
+            recover(testbed)?;
+        }
+        take_over_until(testbed, step, leader);
+        let during = outage(testbed, fault)?;
+        println!("{fencing:?}, {step}, {leader:?}: {during:.1?}, plain failover {plain:.1?}");
+        assert!(during <= plain + TAKEOVER_DELAY_MAX);
+        testbed.await_health()?;
+        if rounds().is_some() {
+            recover(testbed)?;
+        }
+        Ok(())
+    });
+}
+
+/// The node is cut off while its pacemaker is stopped, so it keeps writing. Later it reboots.
+fn a_takeover_waits_for_a_node_that_diskless_sbd_does_not_reset() {
+    on_testbed(on_corosync(DisklessSbd), |testbed| {
+        add_app(testbed)?;
+        let writer = testbed.writer();
+        let survivor = writer.node % 3 + 1;
+        take_over_until(testbed, "ready to switch", Leader::Survives);
+        testbed.inject(writer.node, Fault::Cut);
+        testbed.await_condition(
+            survivor,
+            "ssh $(timeout 5 crmadmin -Dq 2>&1) journalctl -u corosync-takeover | grep 'not reset'",
+        )?;
+        testbed.outlast_watchdog()?;
+        let now = SystemTime::now();
+        testbed.wait("db writes", |it| it.writer().last_write > now)?;
+        assert_eq!(testbed.writer().first_write, writer.first_write);
+
+        let began = Instant::now();
+        testbed.inject(writer.node, Fault::PowerLoss);
+        recover(testbed)?;
+        println!("recovered {:.1?} after the reboot", began.elapsed());
+        assert!(began.elapsed() <= TAKEOVER_DELAY_MAX);
+        Ok(())
+    });
+}
+
+fn a_takeover_ends_for_a_resource_that_has_died() {
+    on_testbed(on_corosync(DisklessSbd), |testbed| {
+        add_app(testbed)?;
+        let node = testbed.writer().node;
+        take_over_until(testbed, "ready to switch", Leader::Survives);
+        let began = Instant::now();
+        testbed.machines.run(
+            node,
+            "kill -KILL $(cat /run/writer.pid) && rm /run/Dummy-address.state",
+        );
+        await_service(testbed, node)?;
+        println!("recovered after {:.1?}", began.elapsed());
+        assert!(began.elapsed() <= TAKEOVER_DELAY_MAX);
+        recover(testbed)
+    });
+}
+
+fn on_corosync(fencing: Fencing) -> Setup {
+    Setup {
+        flavour: Flavour::Debian,
+        ..Setup::new(fencing, ThreeNodes)
+    }
+}
+
+fn take_over_until(testbed: &Testbed, step: &str, leader: Leader) {
+    let node = match leader {
+        Leader::Survives => testbed.writer().node % 3 + 1,
+        Leader::Fails => testbed.writer().node,
+    };
+    start(testbed, node, "takeover");
+    testbed
+        .machines
+        .wait(node, &format!("grep '{step}' /run/report"));
+}
+
 fn add_app(testbed: &mut Testbed) -> Result<(), Violation> {
     testbed.operate(1, ADD_APP).map(drop)
 }
@@ -124,6 +237,9 @@ fn recover(testbed: &mut Testbed) -> Result<(), Violation> {
 
 /// Pacemaker's default.
 const DC_DEADTIME: Duration = Duration::from_secs(20);
+
+/// What a takeover may add to a failover.
+const TAKEOVER_DELAY_MAX: Duration = Duration::from_secs(90);
 
 const STEP: &str = "/var/lib/corosync-agent/status/step";
 

@@ -97,7 +97,14 @@ fn take_over(testbed: &mut Testbed, node: NodeNumber, command: &str) -> Result<(
             .run(node, r#"attrd_updater --name site --update 'a&b <"c">'"#);
         testbed.await_condition(node, query)?;
     }
+    // An sbd that restarts would miss a message on its disk.
+    let sbd = "! test -e /dev/sbd || systemctl show --property MainPID sbd";
+    let before = testbed.machines.run_on(&nodes, sbd);
     println!("{}", testbed.operate(node, command)?);
+    assert_eq!(testbed.machines.run_on(&nodes, sbd), before);
+    for &node in &nodes {
+        testbed.await_condition(node, SBD_WATCHES_DAEMON)?;
+    }
     for value in testbed.machines.run_on(&nodes, query) {
         assert_eq!(value, r#"a&b <"c">"#);
     }
@@ -218,7 +225,7 @@ fn the_maintenance_lasts_as_long_as_its_end_would_stop_the_resource() {
             )?;
             let report = testbed.machines.run(other, "! corosyncctl takeover --back");
             assert!(
-                report.contains(&format!("it may still run on node{node}")),
+                report.contains("it may still run on node1, node2"),
                 "{report}"
             );
             assert!(report.contains("that pacemaker does not probe"), "{report}");
@@ -301,6 +308,9 @@ const ADD_REMOTE_NODE: &str = r#"cibadmin --create --scope resources --xml-text 
 const WRAP_BOOTH: &str = r#"
     cd /usr/sbin && rm booth && printf '#!/bin/sh\nLD_PRELOAD=/shared/netlink_done.so exec boothd "$@"\n' >booth && chmod +x booth
 "#;
+
+/// Without that, sbd would reset the node when it loses its disk.
+const SBD_WATCHES_DAEMON: &str = "! test -e /dev/sbd || journalctl -u sbd | grep 'Servant cluster is' | tail -n 1 | grep healthy";
 
 const IS_GRANTED: &str = "crm_ticket --ticket site --get-attr granted | grep true";
 

@@ -4,28 +4,39 @@
 //! It knows one rule: the daemon with which there is quorum is the right one. So a node without
 //! quorum tries the other daemon after a while. Both daemons cannot have quorum at the same time,
 //! because each node votes with the one that it runs.
+//!
+//! A node that has not found the quorate ring in that way has failed, and is fenced.
 
 use std::{
+    collections::BTreeSet,
     thread,
     time::{Duration, Instant},
 };
 
 use super::{Implementation, Reply, State, leader_lease, plan::Plan, ring};
-use crate::{Failure, agent::unit::PACEMAKER, pacemaker::HOW_TO_END, say};
+use crate::{
+    Failure,
+    agent::unit::{COROSYNC, PACEMAKER},
+    pacemaker::HOW_TO_END,
+    say,
+};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 struct Follower {
-    had_quorum: bool,
-    /// When the leader was last heard, or the daemon or its quorum last changed.
+    /// Empty without quorum.
+    members: BTreeSet<u32>,
+    has_switched: bool,
+    /// When the leader was last heard, or the daemon or its members last changed.
     since: Instant,
 }
 
 /// Returns when the takeover has ended on this node.
 pub(crate) fn finish_alone() -> Result<(), Failure> {
     let mut follower = Follower {
-        had_quorum: false,
+        members: BTreeSet::new(),
+        has_switched: false,
         since: Instant::now(),
     };
     let mut last_reason = String::new();
@@ -46,9 +57,12 @@ pub(crate) fn finish_alone() -> Result<(), Failure> {
 impl Follower {
     fn step(&mut self, plan: &mut Plan) -> Result<(), Failure> {
         let state = ring::state()?;
-        let has_quorum = matches!(state, State::Quorate { .. });
-        if has_quorum != self.had_quorum {
-            self.had_quorum = has_quorum;
+        let members = match &state {
+            State::Quorate { members, .. } => members.clone(),
+            _ => BTreeSet::new(),
+        };
+        if members != self.members {
+            self.members = members;
             self.since = Instant::now();
         }
         match state {
@@ -57,6 +71,11 @@ impl Follower {
                 self.conclude(plan, is_complete)
             }
             State::Waiting | State::Failed => self.try_other(plan),
+            // That has stopped sbd, too, and the others are about to rely on it.
+            State::Stopped if plan.needs_sbd() => {
+                self.since = Instant::now();
+                COROSYNC.begin_start()
+            }
             State::Stopped => {
                 self.since = Instant::now();
                 Err(Failure::new("corosync is stopped: start it"))
@@ -75,6 +94,9 @@ impl Follower {
         }
         plan.resume()?;
         plan.restore()?;
+        if is_stable && self.members.len() < plan.nodes {
+            plan.give_up_absent_nodes()?;
+        }
         if let Reply::WouldHarm(harm) = plan.supervise()? {
             return Err(Failure::new(format_args!(
                 "pacemaker stays in maintenance mode, because {harm}. {HOW_TO_END}"
@@ -88,16 +110,17 @@ impl Follower {
     fn try_other(&mut self, plan: &Plan) -> Result<(), Failure> {
         let present = ring::selected()?;
         // Nodes that change at different times have to meet, so they stay longer with one of the
-        // daemons.
+        // daemons. The first stay is short, so that a healthy node follows before it is fenced.
         let stay = match present {
-            Implementation::Corosync => 3 * plan.start_time,
-            Implementation::CorosyncRs => plan.start_time,
+            Implementation::Corosync if self.has_switched => 3 * plan.start_time,
+            Implementation::Corosync | Implementation::CorosyncRs => plan.start_time,
         };
         if !plan.may_switch() || self.since.elapsed() < stay {
             return Err(Failure::new(format_args!("{present} has no quorum")));
         }
         say(&format!("trying {}", present.other()));
         let result = plan.switch(present.other());
+        self.has_switched = true;
         self.since = Instant::now();
         result
     }

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, fs, path::Path, time::Duration};
 
+use config::sbd::Sbd;
 use serde::{Deserialize, Serialize};
 
 use super::{Implementation, Reply, leader_lease::lock, proxmox::HaManager, ring};
@@ -134,7 +135,7 @@ impl Plan {
         if ring::running()? == Some(daemon) {
             return Ok(());
         }
-        COROSYNC.job("stop")?;
+        self.stop_daemon()?;
         // Each daemon would misread the other one's files.
         for entry in fs::read_dir(&self.state_dir)
             .into_iter()
@@ -152,6 +153,25 @@ impl Plan {
             .try_for_each(|service| Unit(service).begin_start())
     }
 
+    fn stop_daemon(&self) -> Result<(), Failure> {
+        if !self.needs_sbd() {
+            return COROSYNC.job("stop");
+        }
+        // It runs if the node has rebooted.
+        PACEMAKER.job("stop")?;
+        for service in self.services.union(&running_services()?) {
+            Unit(service).job("stop")?;
+        }
+        COROSYNC.stop_alone()
+    }
+
+    /// Whether sbd must keep running, because the other nodes may fence this one through its disk.
+    /// An sbd that starts discards such a message. Without a disk, it would reset the node when the
+    /// daemon stops.
+    pub(super) fn needs_sbd(&self) -> bool {
+        self.maintenance.is_some() && Sbd::of_this_machine().is_some_and(|sbd| !sbd.is_diskless)
+    }
+
     pub(super) fn resume(&mut self) -> Result<(), Failure> {
         if !self.is_suspended {
             return Ok(());
@@ -167,6 +187,16 @@ impl Plan {
             _ => return Ok(()),
         }
         self.store()
+    }
+
+    pub(super) fn give_up_absent_nodes(&mut self) -> Result<(), Failure> {
+        let Some(maintenance) = &mut self.maintenance else {
+            return Ok(());
+        };
+        let result = maintenance.give_up_absent_nodes();
+        // After a failure, too: the nodes before that one must not be fenced again.
+        self.store()?;
+        result
     }
 
     pub(super) fn supervise(&self) -> Result<Reply, Failure> {
@@ -202,6 +232,15 @@ impl Plan {
     fn store(&self) -> Result<(), Failure> {
         journal::store(JOURNAL, self)
     }
+}
+
+/// Whether sbd has outlived the daemon because of a switch, and not because of a failure. It takes
+/// no lock, because a step may be waiting for the daemon's start.
+pub(crate) fn keeps_sbd_running() -> bool {
+    let Ok(Some(plan)) = journal::load::<Plan>(JOURNAL) else {
+        return false;
+    };
+    plan.is_suspended && plan.needs_sbd() && PACEMAKER.is_inactive().unwrap_or(false)
 }
 
 /// Selects a daemon for the next start, and leaves the running one alone.

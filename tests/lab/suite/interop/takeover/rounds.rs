@@ -27,7 +27,7 @@ struct Fault {
 struct Change {
     /// How long pacemaker did not supervise the resource.
     without_supervision: f64,
-    /// From the end of the lost node's boot, for which the maintenance waits, until the supervision
+    /// From the end of the lost node's boot, which can delay the takeover, until the supervision
     /// was back; 0 without a loss, and if it was never interrupted.
     after_return: f64,
 }
