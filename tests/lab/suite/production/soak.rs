@@ -48,18 +48,19 @@ enum Round {
     Failure(Fault),
     /// Of a random length.
     Transient(TransientKind),
-    /// This and the following rounds must cost no node.
+    /// It moves the resource.
+    RollingUpgrade,
+    /// This and the following rounds must leave the nodes and the resource alone.
     LinkLoss,
     PacketLoss,
     Command(&'static str),
 }
 
-const COMMANDS: [&str; 5] = [
+const COMMANDS: [&str; 4] = [
     "corosyncctl key rotate",
     // The other rounds get the default again.
     "corosyncctl config set totem.token 4000 && corosyncctl config set totem.token 3000",
     "daemon=$(pidof -s corosync); kill -STOP $daemon; sleep 2; kill -CONT $daemon",
-    "dpkg --install /opt/ours.deb && corosyncctl restart --rolling",
     "corosyncctl takeover --back && corosyncctl takeover",
 ];
 
@@ -80,7 +81,7 @@ fn soak(fencing: Fencing) {
             while Instant::now() < end {
                 // Each round is played once before any is repeated.
                 if deck.is_empty() {
-                    deck.extend([Round::LinkLoss, Round::PacketLoss]);
+                    deck.extend([Round::RollingUpgrade, Round::LinkLoss, Round::PacketLoss]);
                     deck.extend(COMMANDS.map(Round::Command));
                     deck.extend(
                         Fault::all(Topology::ThreeNodes)
@@ -136,6 +137,11 @@ fn play(
                 "{fault}: {cost:?}"
             );
             return Ok(());
+        }
+        Round::RollingUpgrade => {
+            let upgrade = "dpkg --install /opt/ours.deb && corosyncctl restart --rolling";
+            testbed.machines.run(node, upgrade);
+            return testbed.await_health();
         }
         Round::LinkLoss => testbed.machines.network().lose_on(random.u8(..2), 100),
         Round::PacketLoss => testbed.machines.network().lose(random.u8(1..=10)),
