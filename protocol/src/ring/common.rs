@@ -175,9 +175,10 @@ impl Common {
     }
 
     /// A ring of `members` is about to be formed. If it needs a member with poor links, its
-    /// timeouts are longer.
+    /// timeouts are longer, unless they are patient already.
     pub(crate) fn choose_timeout_factor(&mut self, members: &[Member]) {
-        self.timeout_factor = if self.reach.rows.has_poor_links(members) {
+        let is_fast = self.settings.detection().is_fast();
+        self.timeout_factor = if is_fast && self.reach.rows.has_poor_links(members) {
             TIMEOUT_FACTOR_POOR
         } else {
             1
