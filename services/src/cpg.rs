@@ -156,10 +156,10 @@ impl Cpg {
         DlmUse::of(self.node.get(), members)
     }
 
-    /// Whether a process on this node is a member of the group.
-    pub(crate) fn has_local_member(&self, name: &[u8]) -> bool {
-        let group = self.groups.group(name);
-        group.is_some_and(|group| group.members().any(|member| member.node == self.node))
+    /// The node of each member of a group.
+    pub(crate) fn nodes_in(&self, name: &[u8]) -> impl Iterator<Item = NodeId> {
+        let group = self.groups.group(name).into_iter();
+        group.flat_map(|group| group.members().map(|member| member.node))
     }
 
     /// Adds a client that has connected.

@@ -38,7 +38,7 @@ use crate::{
         view::QuorumView,
     },
     quorum::Quorum,
-    self_fencing::{SBD_GROUP, SelfFencing},
+    self_fencing::{RESET_MARGIN, SBD_GROUP, SelfFencing},
     sessions::{QuorumFacts, Sessions},
     votequorum::{self, InstalledRing, VoteExchange, VoteOutcome, Votequorum},
 };
@@ -158,7 +158,8 @@ impl Services {
 
     /// Whether sbd watches this daemon, and may have no disk.
     pub(crate) fn has_diskless_sbd(&self) -> bool {
-        !self.self_fencing.sbd_has_disk && self.cpg.has_local_member(SBD_GROUP)
+        !self.self_fencing.sbd_has_disk
+            && self.cpg.nodes_in(SBD_GROUP).any(|node| node == self.node)
     }
 
     /// Whether resources may run here that only a reset by diskless sbd would stop in time.
@@ -910,7 +911,14 @@ impl Services {
         votequorum.store_tokens(tokens, out);
         let mut counted = votequorum.complete_sync(now, completion, out);
         if self.self_fencing.would_evict(&completion.members) {
-            votequorum.await_stragglers();
+            // A node that has stopped in an orderly way has left sbd's group before.
+            let mut watched = self.cpg.nodes_in(SBD_GROUP);
+            let is_orderly = watched.all(|node| completion.has_stayed(node.get()));
+            votequorum.delay_eviction(if is_orderly {
+                Duration::ZERO
+            } else {
+                RESET_MARGIN
+            });
         }
         let votes = vote_state(Some(votequorum));
         let has_ended = |member| votequorum.has_ended(member);

@@ -357,9 +357,10 @@ impl Votequorum {
         }
     }
 
-    /// Makes the ring whose sync was just completed wait for absent nodes before it regains quorum.
-    pub(crate) fn await_stragglers(&mut self) {
-        self.gate.await_stragglers();
+    /// Delays quorum in the ring whose sync was just completed: by `margin`, or for longer if this
+    /// node has lost quorum, too.
+    pub(crate) fn delay_eviction(&mut self, margin: Duration) {
+        self.gate.delay_eviction(margin);
     }
 
     /// Lets the gate act on the votes of a new ring.

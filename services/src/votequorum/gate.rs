@@ -58,19 +58,23 @@ pub(super) struct ViewGate {
     absence_max: Duration,
     /// `quorum.lease`: whether the members wait for the leases of lost nodes.
     respects_leases: bool,
-    stragglers: StragglerWait,
+    delay: EvictionDelay,
 }
 
-/// After a dead switch, the paths do not all return at the same moment. Under diskless sbd, the
-/// first nodes that regain quorum would condemn the others to a reset. So they wait a little.
+/// Under diskless sbd, a view with quorum condemns the absent nodes to a reset, and starts the time
+/// that they have for it. So it comes a little later than the leases would allow.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum StragglerWait {
+enum EvictionDelay {
     Unneeded,
-    /// It begins when the ring has enough votes, unless this node still has quorum then.
-    Pending,
+    /// It begins when nothing else holds up quorum. It lasts `margin` if this node still has quorum
+    /// then, and otherwise [`STRAGGLER_WAIT`].
+    Pending {
+        margin: Duration,
+    },
     Until(Instant),
 }
 
+/// After a dead switch, the paths do not all return at the same moment.
 /// ARP retries once a second, and a merge over a link that has just failed can take 3 s.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(4);
 
@@ -96,7 +100,7 @@ enum GateState {
 struct NextView {
     ring: RingId,
     view: View,
-    /// Some member had a valid lease when the sync began, or the ring waits for stragglers.
+    /// Some member had a valid lease when the sync began, or there is an [`EvictionDelay`].
     is_held_during_wait: bool,
     wait: LeaseWait,
 }
@@ -144,7 +148,7 @@ impl ViewGate {
             holders: LeaseHolders::default(),
             absence_max,
             respects_leases: settings.lease,
-            stragglers: StragglerWait::Unneeded,
+            delay: EvictionDelay::Unneeded,
         }
     }
 
@@ -297,12 +301,12 @@ impl ViewGate {
             },
         });
         self.holders.unite(now, &completion.members, received);
-        self.stragglers = StragglerWait::Unneeded;
+        self.delay = EvictionDelay::Unneeded;
     }
 
-    /// See [`StragglerWait`]. All members call this after the same sync.
-    pub(super) fn await_stragglers(&mut self) {
-        self.stragglers = StragglerWait::Pending;
+    /// See [`EvictionDelay`]. All members call this after the same sync.
+    pub(super) fn delay_eviction(&mut self, margin: Duration) {
+        self.delay = EvictionDelay::Pending { margin };
         if let GateState::AwaitingDevice(next) = &mut self.state {
             next.wait = LeaseWait::Idle;
             // Pacemaker must see one merge. A second one during its election can delay that for
@@ -459,16 +463,8 @@ impl ViewGate {
         if matches!(self.state.wait(), LeaseWait::Told | LeaseWait::Over) {
             return;
         }
-        let regains_quorum = self.lease.is_delayed() && !self.lease.is_held();
-        if regains_quorum && self.stragglers == StragglerWait::Pending {
-            self.stragglers = StragglerWait::Until(now + STRAGGLER_WAIT);
-        }
         let wait = if !self.lease.is_delayed() {
             LeaseWait::Idle
-        } else if let StragglerWait::Until(again) = self.stragglers
-            && now < again
-        {
-            LeaseWait::Asking { again }
         } else if self.respects_leases
             && let Some(until) = self.holders.expire_at(now)
         {
@@ -478,11 +474,29 @@ impl ViewGate {
             }
             let again = until.min(now + INQUIRY_INTERVAL);
             LeaseWait::Asking { again }
+        } else if let Some(again) = self.delay_until(now) {
+            LeaseWait::Asking { again }
         } else {
             self.route().multicast(&VoteMessage::LeasesOver, out);
             LeaseWait::Told
         };
         self.state.set_wait(wait);
+    }
+
+    /// Starts the [`EvictionDelay`] if it is pending. Returns its end, unless that has passed.
+    fn delay_until(&mut self, now: Instant) -> Option<Instant> {
+        if let EvictionDelay::Pending { margin } = self.delay {
+            let length = if self.lease.is_held() {
+                margin
+            } else {
+                STRAGGLER_WAIT
+            };
+            self.delay = EvictionDelay::Until(now + length);
+        }
+        match self.delay {
+            EvictionDelay::Until(end) if now < end => Some(end),
+            _ => None,
+        }
     }
 
     /// Ends the lease, because others may have gone on without this node.

@@ -150,7 +150,7 @@ fn the_first_nodes_after_a_dead_switch_wait_a_little_for_the_last() {
 fn an_eviction_stands_after_a_second_failure_and_a_new_incarnation_is_admitted() {
     let mut net = cluster(3);
     net.isolate(3);
-    net.run_for(Duration::from_secs(9));
+    net.run_for(Duration::from_secs(11));
     net.crash(2);
     cut(&mut net, &[3], 9_000);
     assert_eq!(evicted(&net), [3]);
@@ -216,4 +216,36 @@ fn a_paused_node_with_pacemaker_is_alone_before_it_merges() {
         assert_eq!(Vec::from_iter(rings), [1, 3], "node {victim}, {ms} ms");
         assert_whole(&net, "after the pause");
     }
+}
+
+/// sbd starts to count only when its Pacemaker has the new view.
+#[test]
+fn a_node_that_loses_its_paths_one_by_one_is_alone_well_before_the_others_go_on() {
+    for (victim, first) in [(1, 2), (1, 3), (3, 1), (3, 2)] {
+        for ms in (0..=7_000).step_by(500) {
+            let mut net = cluster(3);
+            let members = |net: &Net, node| net.executive(node).state(net.now()).view.members;
+            net.world.cut([NAMES[index(victim)]], [NAMES[index(first)]]);
+            net.run_for(Duration::from_millis(ms));
+            net.isolate(victim);
+            while members(&net, victim) != [victim] {
+                net.run_for(Duration::from_millis(50));
+            }
+            net.run_for(Duration::from_millis(1_500));
+            let has_gone_on = net.executive(2).quorate_in(net.now()).is_some()
+                && !members(&net, 2).contains(&victim);
+            assert!(
+                !has_gone_on,
+                "node {victim} lost node {first} first, by {ms} ms"
+            );
+        }
+    }
+}
+
+#[test]
+fn an_orderly_stop_delays_nothing() {
+    let mut net = cluster(3);
+    net.with(3, Executive::leave);
+    net.run_for(Duration::from_millis(500));
+    assert_eq!(net.executive(1).state(net.now()).view.members, [1, 2]);
 }
