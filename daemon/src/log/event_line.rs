@@ -129,7 +129,7 @@ fn details(event: &NodeEvent) -> Option<String> {
                 None => format!("check its network and its log; {admit}"),
             };
             format!(
-                "the wait starts again if a link fails, and ends if quorum needs the node; {help} \
+                "the wait ends early if quorum needs the node; {help} \
                  ends the wait"
             )
         }
