@@ -162,6 +162,12 @@ impl Cpg {
         group.flat_map(|group| group.members().map(|member| member.node))
     }
 
+    /// The local clients that get the events of a group.
+    pub(crate) fn listeners_of(&self, name: &[u8]) -> Vec<ClientId> {
+        let group = self.groups.group(name).into_iter();
+        group.flat_map(|group| group.listeners()).copied().collect()
+    }
+
     /// Adds a client that has connected.
     pub(crate) fn connect(&mut self, client: ClientId, caller: Caller) {
         self.connections.insert(client, Connection::new(caller));

@@ -13,7 +13,7 @@
 //!
 //! Decision 0027 has the worst cases.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use protocol::{Member, NodeId, RingSeq};
@@ -23,10 +23,8 @@ use crate::node::view::{QuorumView, View};
 /// The process group that sbd joins to watch the daemon. The name includes its terminating zero.
 pub(crate) const SBD_GROUP: &[u8] = b"sbd:cluster\0";
 
-/// How much later the others learn of an eviction than the lease of the evicted node ends. With the
-/// usual timeouts of 5 s and 10 s, sbd needs all of the time that they wait. And it starts to count
-/// only when its node has formed a ring and elected a controller.
-pub(crate) const RESET_MARGIN: Duration = Duration::from_secs(2);
+/// The process group of Pacemaker's fencers.
+pub(crate) const FENCER_GROUP: &[u8] = b"stonith-ng\0";
 
 /// One node's part in that rule.
 #[derive(Debug, Default)]

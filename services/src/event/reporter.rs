@@ -317,8 +317,8 @@ impl Reporter {
 
     /// Adds an event for each wait in `damped` that is new or has started again. `me`: this node.
     ///
-    /// The members' links do not come up at the same moment. So a wait has started again only if it
-    /// ends later by the time in which the loss of a node is noticed.
+    /// The members do not all report the same end. So a wait has started again only if it ends
+    /// later by the time in which the loss of a node is noticed.
     pub(crate) fn on_damped(
         &mut self,
         now: Instant,

@@ -61,16 +61,13 @@ pub(super) struct ViewGate {
     delay: EvictionDelay,
 }
 
-/// Under diskless sbd, a view with quorum condemns the absent nodes to a reset, and starts the time
-/// that they have for it. So it comes a little later than the leases would allow.
+/// Under diskless sbd, a view with quorum condemns the absent nodes to a reset. So nodes that regain
+/// quorum without them wait a little, in case they are about to return, too.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum EvictionDelay {
     Unneeded,
-    /// It begins when nothing else holds up quorum. It lasts `margin` if this node still has quorum
-    /// then, and otherwise [`STRAGGLER_WAIT`].
-    Pending {
-        margin: Duration,
-    },
+    /// It begins when nothing else holds up quorum, unless this node still has quorum then.
+    Pending,
     Until(Instant),
 }
 
@@ -305,8 +302,8 @@ impl ViewGate {
     }
 
     /// See [`EvictionDelay`]. All members call this after the same sync.
-    pub(super) fn delay_eviction(&mut self, margin: Duration) {
-        self.delay = EvictionDelay::Pending { margin };
+    pub(super) fn wait_for_stragglers(&mut self) {
+        self.delay = EvictionDelay::Pending;
         if let GateState::AwaitingDevice(next) = &mut self.state {
             next.wait = LeaseWait::Idle;
             // Pacemaker must see one merge. A second one during its election can delay that for
@@ -485,13 +482,8 @@ impl ViewGate {
 
     /// Starts the [`EvictionDelay`] if it is pending. Returns its end, unless that has passed.
     fn delay_until(&mut self, now: Instant) -> Option<Instant> {
-        if let EvictionDelay::Pending { margin } = self.delay {
-            let length = if self.lease.is_held() {
-                margin
-            } else {
-                STRAGGLER_WAIT
-            };
-            self.delay = EvictionDelay::Until(now + length);
+        if self.delay == EvictionDelay::Pending && !self.lease.is_held() {
+            self.delay = EvictionDelay::Until(now + STRAGGLER_WAIT);
         }
         match self.delay {
             EvictionDelay::Until(end) if now < end => Some(end),

@@ -10,7 +10,7 @@ use lab::{
     production::{
         Fault,
         Fencing::{self, DisklessSbd, Power, SbdWithDisk},
-        Setup, Testbed,
+        Origin, Setup, Testbed,
         Topology::ThreeNodes,
         Violation,
     },
@@ -28,6 +28,7 @@ pub(super) fn tests() -> Vec<Test> {
     if rounds().is_some() {
         tests.extend(system_tests![
             [MACHINES] a_restart_does_not_delay_diskless_sbd,
+            [MACHINES] a_restart_does_not_delay_diskless_sbd_in_a_new_cluster,
             [MACHINES] a_takeover_fences_a_node_that_is_cut_off_through_the_sbd_disk,
             [MACHINES] a_takeover_leaves_an_early_failure_to_diskless_sbd,
             [MACHINES] a_takeover_waits_for_a_node_that_diskless_sbd_does_not_reset,
@@ -38,16 +39,24 @@ pub(super) fn tests() -> Vec<Test> {
 }
 
 fn a_restart_does_not_delay_power_fencing() {
-    lose_power_during_restarts(Power);
+    lose_power_during_restarts(Power, Origin::Migrated);
 }
 
 fn a_restart_does_not_delay_diskless_sbd() {
-    lose_power_during_restarts(DisklessSbd);
+    lose_power_during_restarts(DisklessSbd, Origin::Migrated);
+}
+
+fn a_restart_does_not_delay_diskless_sbd_in_a_new_cluster() {
+    lose_power_during_restarts(DisklessSbd, Origin::Guide);
 }
 
 /// The node with `db` runs the command, so another one restarts first.
-fn lose_power_during_restarts(fencing: Fencing) {
-    on_testbed(Setup::new(fencing, ThreeNodes), |testbed| {
+fn lose_power_during_restarts(fencing: Fencing, origin: Origin) {
+    let setup = Setup {
+        origin,
+        ..Setup::new(fencing, ThreeNodes)
+    };
+    on_testbed(setup, |testbed| {
         add_app(testbed)?;
         let plain = outage(testbed, Fault::PowerLoss)?;
         let steps = [

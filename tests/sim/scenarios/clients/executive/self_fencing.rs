@@ -8,6 +8,7 @@ use super::*;
 const SBD: u64 = 1;
 const SBD_VOTES: ClientId = ClientId(2);
 const PACEMAKER: ClientId = ClientId(3);
+const FENCER: u64 = 4;
 const SETTLED: Duration = Duration::from_secs(5);
 
 fn cluster(nodes: u32) -> Net {
@@ -32,13 +33,17 @@ fn patient(node: u32, nodes: u32) -> ExecutiveSettings {
     settings
 }
 
-fn start_clients(net: &mut Net, node: u32) {
+fn join_group(net: &mut Net, node: u32, client: u64, name: &[u8]) {
     let mut request = join();
     if let cpg::Request::Join { group, .. } = &mut request {
-        *group = Some(cpg::GroupName::new(b"sbd:cluster\0").expect("a short name"));
+        *group = Some(cpg::GroupName::new(name).expect("a short name"));
     }
-    net.connect(node, SBD);
-    net.ask(node, SBD, request);
+    net.connect(node, client);
+    net.ask(node, client, request);
+}
+
+fn start_clients(net: &mut Net, node: u32) {
+    join_group(net, node, SBD, b"sbd:cluster\0");
     net.with(node, |executive, now| {
         for (client, service) in [(SBD_VOTES, Service::Votequorum), (PACEMAKER, Service::Cfg)] {
             let joined = ClientChange::Joined(service, ClientProcess::ROOT);
@@ -218,28 +223,60 @@ fn a_paused_node_with_pacemaker_is_alone_before_it_merges() {
     }
 }
 
+fn cluster_with_fencers() -> Net {
+    let mut net = cluster(3);
+    for node in 1..=3 {
+        join_group(&mut net, node, FENCER, b"stonith-ng\0");
+    }
+    net.run_for(SETTLED);
+    net.effects.values_mut().for_each(Vec::clear);
+    net
+}
+
+/// Whether a client on node 2 was told that `victim` has left its group.
+fn has_heard_of_loss(net: &Net, listener: u64, victim: u32) -> bool {
+    net.effects[&2].iter().any(|effect| match effect {
+        Effect::Notify {
+            client,
+            event: Event::Cpg(cpg::Event::ConfigurationChange { left, .. }),
+        } => client.0 == listener && left.iter().any(|process| process.nodeid == victim),
+        _ => false,
+    })
+}
+
 /// sbd starts to count only when its Pacemaker has the new view.
 #[test]
-fn a_node_that_loses_its_paths_one_by_one_is_alone_well_before_the_others_go_on() {
+fn a_node_that_loses_its_paths_one_by_one_is_alone_well_before_a_fencer_knows() {
     for (victim, first) in [(1, 2), (1, 3), (3, 1), (3, 2)] {
         for ms in (0..=7_000).step_by(500) {
-            let mut net = cluster(3);
-            let members = |net: &Net, node| net.executive(node).state(net.now()).view.members;
+            let case = format!("node {victim} lost node {first} first, by {ms} ms");
+            let mut net = cluster_with_fencers();
             net.world.cut([NAMES[index(victim)]], [NAMES[index(first)]]);
             net.run_for(Duration::from_millis(ms));
             net.isolate(victim);
-            while members(&net, victim) != [victim] {
+            while net.executive(victim).state(net.now()).view.members != [victim] {
                 net.run_for(Duration::from_millis(50));
             }
             net.run_for(Duration::from_millis(1_500));
-            let has_gone_on = net.executive(2).quorate_in(net.now()).is_some()
-                && !members(&net, 2).contains(&victim);
+            let is_quorate = net.executive(2).quorate_in(net.now()).is_some();
             assert!(
-                !has_gone_on,
-                "node {victim} lost node {first} first, by {ms} ms"
+                !(is_quorate && has_heard_of_loss(&net, FENCER, victim)),
+                "{case}"
             );
+            net.run_for(SETTLED * 3);
+            assert!(has_heard_of_loss(&net, FENCER, victim), "{case}");
         }
     }
+}
+
+/// sbd resets a healthy node whose Pacemaker stalls for about 9 s in an election or a shutdown.
+#[test]
+fn other_clients_than_the_fencer_stall_no_longer_than_token_and_consensus() {
+    let mut net = cluster_with_fencers();
+    net.isolate(3);
+    net.run_for(Duration::from_millis(3_650 + 4_380));
+    assert!(has_heard_of_loss(&net, SBD, 3));
+    assert!(!has_heard_of_loss(&net, FENCER, 3));
 }
 
 #[test]

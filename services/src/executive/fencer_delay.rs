@@ -1,0 +1,63 @@
+//! The head start that diskless sbd gets over Pacemaker's fencer.
+//!
+//! With the usual timeouts of 5 s and 10 s, sbd needs all of the time for which the fencer waits.
+//! And it starts to count only when its node has formed a ring and elected a controller. So after
+//! an eviction, the fencer gets its messages a little late, which delays the start of its wait.
+//!
+//! Only the fencer is delayed. If the whole view came later, a Pacemaker that is electing its
+//! controller or shutting down would stall for so long that sbd resets its healthy node.
+
+use std::time::Duration;
+
+use ipc::message::ClientId;
+use protocol::Instant;
+
+use crate::node::effect::Effect;
+
+/// Holds back the events of the local fencer, in their order.
+#[derive(Debug, Default)]
+pub(super) struct FencerDelay {
+    /// The fencer's connections. Empty unless a delay is running.
+    clients: Vec<ClientId>,
+    until: Option<Instant>,
+    held: Vec<Effect>,
+}
+
+impl FencerDelay {
+    /// Starts the delay, or extends it after another eviction.
+    pub(super) fn start(&mut self, now: Instant, clients: Vec<ClientId>) {
+        self.clients.extend(clients);
+        self.clients.dedup();
+        self.until = Some(now + HEAD_START);
+    }
+
+    /// Returns the effect, unless it has to wait.
+    pub(super) fn filter(&mut self, effect: Effect) -> Option<Effect> {
+        match &effect {
+            Effect::Notify { client, .. } if self.clients.contains(client) => {
+                self.held.push(effect);
+                None
+            }
+            _ => Some(effect),
+        }
+    }
+
+    /// Returns the events that have waited, if the delay is over.
+    pub(super) fn release(&mut self, now: Instant) -> Vec<Effect> {
+        let is_due = self.until.is_some_and(|until| until <= now);
+        if is_due || self.held.len() > HELD_MAX {
+            return std::mem::take(self).held;
+        }
+        Vec::new()
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.until
+    }
+}
+
+const HEAD_START: Duration = Duration::from_secs(2);
+
+/// Bounds the memory if some other program floods the group. Each fencer sends only a few messages
+/// for a lost node.
+const HELD_MAX: usize = 4_096;
