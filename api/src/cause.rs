@@ -93,6 +93,7 @@ words! {
         VotesMissing "votes_missing"
         TieLost "tie_lost"
         WaitsForAll "waits_for_all"
+        Bootstrap "bootstrap"
         NoVotes "no_votes"
         NoRing "no_ring"
     }

@@ -104,7 +104,7 @@ events! {
     VotesWait "votes_wait" {
         /// Why, and what to do.
         reason: String,
-        /// A new node has not joined yet, which is no fault.
+        /// Nodes have yet to join, as after a start, which is no fault.
         awaits_join: bool,
     },
     /// A peer is reachable.

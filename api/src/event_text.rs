@@ -60,6 +60,10 @@ fn sentence(event: &NodeEvent) -> String {
             }
             text
         }
+        VotesWait {
+            reason,
+            awaits_join: true,
+        } => format!("waiting for nodes: {reason}"),
         VotesWait { reason, .. } => format!("a change of the voters is waiting: {reason}"),
         PeerUp { peer, .. } => format!("node {peer} is reachable"),
         PeerDown { peer, cause, .. } => format!("node {peer} is unreachable: {}", cause.clause()),

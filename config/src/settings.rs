@@ -252,8 +252,6 @@ pub struct NodeSettings {
     pub bound: Addresses,
     /// `quorum_votes`, 0 or more.
     pub votes: u32,
-    /// `invited`: `corosync-rs join` has added it.
-    pub is_invited: bool,
 }
 
 /// Settings of the IPC server for local clients.

@@ -239,6 +239,10 @@ mutants! {
     /// The members wait for one whose pause was announced, and keep quorum, although they have no
     /// majority without it.
     NeededMemberAwaited,
+    /// A majority of nodes without stored votes starts a new cluster.
+    MajorityBootstraps,
+    /// Nodes that have just started need no quorum by their file.
+    FileIgnoredAtStart,
     /// A restarted node does not wait for all nodes (`wait_for_all`).
     RestartForgetsToWait,
     /// A message that fits the queue overtakes messages that wait because the queue was full.

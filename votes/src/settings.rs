@@ -1,7 +1,9 @@
 //! Configuration of votes: options as in the configuration file, and the settings that result after
 //! all checks.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
+
+use serde::{Deserialize, Serialize};
 
 use crate::{Rules, Seat, TieBreaker, VoterSet, VotesError};
 
@@ -21,8 +23,6 @@ pub struct Options {
     pub node: u32,
     /// All listed nodes, including this one, with their `quorum_votes` (1 by default).
     pub nodes: Vec<Voter>,
-    /// The listed nodes with `invited`.
-    pub invited: BTreeSet<u32>,
     /// `expected_votes`.
     pub expected_votes: Option<u32>,
     /// `votes`: the votes of this node; overrides the list.
@@ -81,11 +81,8 @@ pub struct Settings {
     pub node: u32,
     /// The voter set of the configuration file.
     pub voter_set: Arc<VoterSet>,
-    /// The nodes that `corosync-rs join` has added. They know that the cluster exists, and so take
-    /// no part in founding one.
-    pub invited: BTreeSet<u32>,
-    /// After a start, there is no quorum until all nodes were present at the same time.
-    pub wait_for_all: bool,
+    /// When the node waits for all nodes.
+    pub wait_for_all: WaitForAll,
     /// With last man standing: the time after a loss at which the voter set shrinks to the nodes
     /// that are left.
     pub last_man_standing: Option<Duration>,
@@ -99,6 +96,18 @@ pub struct Settings {
     /// Whether quorum is announced to clients only when the quorum leases of the lost nodes have
     /// expired.
     pub lease: bool,
+}
+
+/// When a node has no quorum until all nodes have been present at the same time.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq, Deserialize, Serialize)]
+pub enum WaitForAll {
+    /// `wait_for_all: 0`. A majority of nodes without stored votes starts a new cluster, even if
+    /// the old one runs out of their reach.
+    Never,
+    /// The default: only in a new cluster.
+    Once,
+    /// `wait_for_all: 1`, or `two_node`: after each start, and after each loss of quorum.
+    Always,
 }
 
 /// The checked settings of a quorum device.
@@ -277,9 +286,13 @@ impl Options {
         if self.two_node && !two_node {
             cautions.push(Caution::TwoNodeIgnored(nodes));
         }
-        let wait_for_all = self.wait_for_all.unwrap_or(two_node);
+        let wait_for_all = self.wait_for_all(two_node);
         if two_node {
-            self.check_two_node(wait_for_all, &mut wrong, &mut cautions);
+            self.check_two_node(
+                wait_for_all == WaitForAll::Always,
+                &mut wrong,
+                &mut cautions,
+            );
         }
         if self.last_man_standing {
             if let Some(Voter { node, votes }) = uneven {
@@ -334,7 +347,6 @@ impl Options {
         let settings = Settings {
             node: self.node,
             voter_set,
-            invited: self.invited.clone(),
             wait_for_all,
             last_man_standing: self.last_man_standing.then_some(window),
             downscale_floor,
@@ -343,6 +355,14 @@ impl Options {
             lease: !self.no_lease,
         };
         Ok((settings, cautions))
+    }
+
+    fn wait_for_all(&self, two_node: bool) -> WaitForAll {
+        match self.wait_for_all {
+            Some(false) => WaitForAll::Never,
+            None if !two_node => WaitForAll::Once,
+            Some(true) | None => WaitForAll::Always,
+        }
     }
 
     fn voters(&self) -> Vec<Voter> {

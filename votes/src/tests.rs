@@ -34,8 +34,20 @@ fn cautions(options: &Options) -> Vec<Caution> {
     options.check().expect("options that fit").1
 }
 
-/// Node `node` of a cluster in which all nodes have the same options.
+/// Node `node` of a cluster in which all nodes have the same options. They have met once, and
+/// have restarted since.
 fn node(options: &Options, node: u32) -> NodeVotes {
+    let all = options
+        .nodes
+        .iter()
+        .map(|it| blank(options, it.node).vote_report());
+    let mut first_run = blank(options, node);
+    first_run.assemble(all.collect());
+    restarted(&first_run)
+}
+
+/// The same before its first ring.
+fn blank(options: &Options, node: u32) -> NodeVotes {
     NodeVotes::new(
         file(options, node),
         VoteHistory::FirstStart,
@@ -938,7 +950,7 @@ fn what_is_allowed_but_dangerous_or_useless_is_said() {
     };
     assert_eq!(cautions(&waits), [Caution::TwoNode]);
     assert!(
-        settings(&waits).wait_for_all,
+        settings(&waits).wait_for_all == WaitForAll::Always,
         "two_node turns wait_for_all on by default"
     );
     let not = Options {
@@ -951,7 +963,10 @@ fn what_is_allowed_but_dangerous_or_useless_is_said() {
         ..options(3)
     };
     assert_eq!(cautions(&three), [Caution::TwoNodeIgnored(3)]);
-    assert!(!settings(&three).voter_set.rules().two_node && !settings(&three).wait_for_all);
+    assert!(
+        !settings(&three).voter_set.rules().two_node
+            && settings(&three).wait_for_all == WaitForAll::Once
+    );
     let odd = Options {
         tie_breaker: Some(TieBreaker::Lowest),
         ..options(3)

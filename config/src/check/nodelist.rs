@@ -252,7 +252,6 @@ impl List<'_> {
             addresses: homes.iter().map(|home| (home.link, home.address)).collect(),
             bound: homes.iter().map(|home| (home.link, home.bound)).collect(),
             votes: votes.narrow(),
-            is_invited: section.boolean("invited").value,
         };
         self.nodes.push(Node {
             settings,

@@ -167,11 +167,9 @@ impl Checker<'_> {
             node: node.node.get(),
             votes: node.votes,
         });
-        let invited = self.cluster.nodes.iter().filter(|node| node.is_invited);
         let mut options = Options {
             node: self.cluster.local.node.get(),
             nodes: voters.collect(),
-            invited: invited.map(|node| node.node.get()).collect(),
             two_node: flag("two_node"),
             wait_for_all: section.has("wait_for_all").then(|| flag("wait_for_all")),
             last_man_standing: flag("last_man_standing"),
@@ -427,7 +425,7 @@ impl Checker<'_> {
                  {total} votes: the cluster could never be quorate; {remedy}"
             );
             self.report.error(&location, message);
-        } else if settings.wait_for_all {
+        } else if settings.wait_for_all == votes::WaitForAll::Always {
             let key = if options.wait_for_all.is_some() {
                 "wait_for_all"
             } else {

@@ -419,7 +419,6 @@ fn a_node_is_found_by_its_number_name_or_address() {
         .collect(),
         bound: std::iter::empty().collect(),
         votes: 1,
-        is_invited: false,
     };
     for (entry, name) in [
         ("nodeid = 7", "a"),

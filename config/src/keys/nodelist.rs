@@ -85,15 +85,6 @@ static NODE: Section = Section {
             .or("1")
             .reloads()
             .common_indirectly(),
-        /// `corosync-rs join` writes this key for the node that it adds. Such a node never helps
-        /// to form a new cluster, unless all nodes are present. Other new nodes can form a second
-        /// one if they are a majority of the list, so the cluster has no quorum then until they
-        /// have joined.
-        boolean("invited")
-            .or("false")
-            .ours()
-            .map(MapType::U8)
-            .reloads(),
     ]),
     in_use: InUse::Each(nodes),
     ..Section::repeated("nodelist.node")
@@ -153,9 +144,8 @@ fn describe(node: &NodeSettings) -> String {
         addresses.push(text);
     }
     let addresses = addresses.join(" and ");
-    let invited = if node.is_invited { ", invited" } else { "" };
     format!(
-        "node {} {:?} at {addresses} with votes {}{invited}",
+        "node {} {:?} at {addresses} with votes {}",
         node.node, node.name, node.votes
     )
 }

@@ -46,13 +46,19 @@ pub(super) static QUORUM: Section = Section {
             .rules()
             .two_node
             .to_value()),
-        /// Whether the cluster becomes quorate for the first time only after all nodes were present
-        /// at the same time.
+        /// If true, nodes that have started or lost quorum have none until all nodes were present
+        /// at the same time. If it is not set, only a new cluster waits like that, once. If false,
+        /// a majority can start a new cluster, as with corosync. That risks split brain when most
+        /// nodes are new or reinstalled.
         boolean("wait_for_all")
             .map(MapType::U8)
-            .derived("the value of two_node", "false")
+            .derived("true with two_node, otherwise not set", "true")
             .reloads()
-            .common(|it| it.quorum.as_ref()?.wait_for_all.to_value()),
+            .common(|it| match it.quorum.as_ref()?.wait_for_all {
+                votes::WaitForAll::Never => false.to_value(),
+                votes::WaitForAll::Once => None,
+                votes::WaitForAll::Always => true.to_value(),
+            }),
         /// Whether one half stays quorate if the cluster splits into two equal halves.
         /// auto_tie_breaker_node selects this half.
         flag("auto_tie_breaker").reloads().common(|it| it

@@ -77,7 +77,7 @@ fn the_shortest_section_counts_one_vote_for_each_node() {
     );
     assert!(
         !quorum.voter_set.rules().two_node
-            && !quorum.wait_for_all
+            && quorum.wait_for_all == votes::WaitForAll::Once
             && quorum.last_man_standing.is_none()
     );
     assert!(quorum.downscale_floor.is_none() && !quorum.expected_votes_tracking);
@@ -109,14 +109,14 @@ fn votes_add_up_unless_the_file_says_what_to_expect() {
 #[test]
 fn some_keys_turn_others_on() {
     let two = quorum("two_node = true\n");
-    assert!(two.voter_set.rules().two_node && two.wait_for_all);
+    assert!(two.voter_set.rules().two_node && two.wait_for_all == votes::WaitForAll::Always);
     let down = quorum("allow_downscale = true\n");
     assert!(down.expected_votes_tracking);
     let three = parse(&nodes(&[1; 3], "allow_downscale = true\n")).expect("good");
     let down = three.executive.quorum.expect("a provider");
     assert!(down.downscale_floor.is_some() && down.expected_votes_tracking);
     let split = quorum("two_node = true\nwait_for_all = false\n");
-    assert!(split.voter_set.rules().two_node && !split.wait_for_all);
+    assert!(split.voter_set.rules().two_node && split.wait_for_all == votes::WaitForAll::Never);
 }
 
 #[test]
@@ -262,7 +262,7 @@ fn of_features_that_exclude_each_other_the_stricter_one_stays_on() {
     );
     let both = quorum(both);
     assert!(
-        !both.voter_set.rules().two_node && both.wait_for_all,
+        !both.voter_set.rules().two_node && both.wait_for_all == votes::WaitForAll::Always,
         "a node that restarts alone waits, as in corosync"
     );
     assert_eq!(

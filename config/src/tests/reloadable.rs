@@ -88,7 +88,6 @@ fn with_other_node(key: &Key) -> String {
         "name" => ("name: beta", "name: gamma"),
         "ring0_addr" => ("ring0_addr: 192.0.2.2", "ring0_addr: 192.0.2.22"),
         "quorum_votes" => ("name: beta", "name: beta\nquorum_votes: 2"),
-        "invited" => ("name: beta", "name: beta\ninvited: 1"),
         name => panic!("nodelist.node.{name} is new: give it another value here"),
     };
     CONF_NODES.replace(before, after)

@@ -192,7 +192,7 @@ fn check_files(running: &Config) -> Files {
             has_other_key: candidate.config.executive.links.cluster_key() != key,
             ..files
         },
-        Err(Checked::Bad(lines) | Checked::Inapplicable(lines, _)) => Files {
+        Err(Checked::Bad(lines)) => Files {
             errors: limited(lines),
             ..files
         },

@@ -364,10 +364,10 @@ fn install(directory: &Path, welcome: Welcome) -> Result<Installed, JoinError> {
         keyfile::create(&path, key, &pending_key).map_err(failed(&path))?;
     }
     if config.executive.quorum.is_some() {
-        // Without a record, several new machines could found a second cluster.
+        // The machine may have been a node of this cluster before. Its old votes must not count.
         let state = StateDir::new(&config.system.state_dir, config.cluster.local.node);
         let cluster = crate::executive_settings::of(&config).cluster_id();
-        let record = |disk| StoredVotes::joining(cluster, DiskId(disk));
+        let record = |disk| StoredVotes::blank(cluster, DiskId(disk));
         let stored = getrandom::u64()
             .map_err(io::Error::other)
             .and_then(|disk| state.store_votes(&record(disk)));

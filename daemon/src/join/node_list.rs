@@ -151,7 +151,6 @@ fn enlist(
         addresses: addresses.iter().cloned().collect(),
         votes: 1,
     })?;
-    text.change_node(nodes.len(), "invited", Some("true"))?;
     Ok(nodeid)
 }
 

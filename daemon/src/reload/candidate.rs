@@ -145,15 +145,14 @@ pub(super) fn validate(running: &Config, mut config: Config, key: Option<Cluster
     }
     let path = config.file.clone();
     let file = file_of(&config);
-    let votes = config.executive.quorum.clone().map(Box::new);
     let (config, delta) = match config::reload(running, config) {
         Ok(reloaded) => reloaded,
-        Err(reasons) => return Err(Checked::Inapplicable(lines(&path, reasons), votes)),
+        Err(reasons) => return Err(Checked::Bad(lines(&path, reasons))),
     };
     let mut reasons: Vec<String> = unavailable(running, &config).collect();
     reasons.extend(trips_watchdog(running, &config));
     if !reasons.is_empty() {
-        return Err(Checked::Inapplicable(lines(&path, reasons), votes));
+        return Err(Checked::Bad(lines(&path, reasons)));
     }
     Ok(Candidate {
         settings: executive_settings::of(&config),

@@ -133,9 +133,7 @@ impl Node {
                     assert_eq!(check, CheckId(self.checks));
                     return match checked {
                         Checked::Good(settings) => Ok(settings.ring.token_timeout.as_millis()),
-                        Checked::Bad(lines) | Checked::Inapplicable(lines, _) => {
-                            Err(lines.join("\n"))
-                        }
+                        Checked::Bad(lines) => Err(lines.join("\n")),
                         Checked::Unlisted => Err("unlisted".to_owned()),
                     };
                 }

@@ -77,7 +77,11 @@ pub(super) fn check(
         }
     }
     if let Some(obstacle) = local.quorum.as_ref().and_then(|it| it.obstacle.as_ref()) {
-        let text = format!("a change of the voters is waiting: {obstacle}");
+        let text = if local.view.is_quorate {
+            format!("a change of the voters is waiting: {obstacle}")
+        } else {
+            obstacle.clone()
+        };
         found
             .add(Warning, Cause::VotesWait, [], text)
             .remedy(Investigate, explain(timeline));

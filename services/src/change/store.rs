@@ -452,7 +452,7 @@ impl<C: LoadedConfig> FileStore<C> {
         self.is_parsing_fetched = false;
         match parsed.and_then(|parsed| self.take_file(agreement, *parsed)) {
             Ok(()) => {}
-            Err(Checked::Bad(lines) | Checked::Inapplicable(lines, _)) => {
+            Err(Checked::Bad(lines)) => {
                 for line in lines {
                     warn!("cannot use a newer configuration from another node: {line}");
                 }

@@ -197,18 +197,15 @@ pub enum Checked {
     Good(Box<ExecutiveSettings>),
     /// Errors: one line for each, with its position in the file.
     Bad(Vec<String>),
-    /// The file is valid, and has these votes, but no reload can apply it. The lines say why.
-    Inapplicable(Vec<String>, Option<Box<votes::Settings>>),
     /// The file that is proposed is valid, but its node list lacks this node.
     Unlisted,
 }
 
 impl Checked {
-    /// The votes of a file with which a node could start.
+    /// The votes of a file that can be applied.
     pub(crate) fn votes(&self) -> Option<&votes::Settings> {
         match self {
             Self::Good(settings) => settings.quorum.as_ref(),
-            Self::Inapplicable(_, votes) => votes.as_deref(),
             Self::Bad(_) | Self::Unlisted => None,
         }
     }

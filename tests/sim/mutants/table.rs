@@ -87,6 +87,8 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::PoorLinksIgnored => scenario!(a_node_with_heavy_loss_stays_outside),
         M::UnwinnableProposal
         | M::FileWinsAtStart
+        | M::MajorityBootstraps
+        | M::FileIgnoredAtStart
         | M::DeviceIsWitness
         | M::BlankDiskVotes
         | M::ReplacedMachineIsOff

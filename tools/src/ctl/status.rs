@@ -167,7 +167,11 @@ pub(super) fn quorum_rows(state: &NodeState) -> Vec<Vec<Span>> {
         rows.push(field("Pending", Tone::Warning.of(wait)));
     }
     if let Some(obstacle) = quorum.and_then(|quorum| quorum.obstacle.as_ref()) {
-        let text = format!("a change of the voters: {obstacle}");
+        let text = if state.view.is_quorate {
+            format!("a change of the voters: {obstacle}")
+        } else {
+            obstacle.clone()
+        };
         rows.push(field("Waiting", Tone::Warning.of(text)));
     }
     rows

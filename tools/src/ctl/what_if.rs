@@ -324,7 +324,6 @@ impl<'a> Polling<'a> {
                 decided,
                 pending,
                 is_remembered: votes.is_adjusted,
-                is_reloaded: false,
             },
             file,
         })
@@ -357,17 +356,17 @@ impl<'a> Polling<'a> {
                 disk: DiskId(0),
                 address: 0,
             }),
-            may_found: has_vote,
-            is_joining: false,
             has_new_key: false,
             known: self.known.clone(),
             wish: Wish {
                 file: Arc::clone(&self.file),
-                wait_for_all,
+                wait_for_all: if wait_for_all {
+                    votes::WaitForAll::Always
+                } else {
+                    votes::WaitForAll::Once
+                },
                 downscale_floor: None,
-                invited: std::collections::BTreeSet::new(),
             },
-            unapplied: None,
             is_overridden: self.votes.is_adjusted && self.state.is_member(node),
             given_votes: None,
             quorate,

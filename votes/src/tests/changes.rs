@@ -1,5 +1,6 @@
 //! The rule for changes: files, restarts, devices, lost and full disks, and force.
 
+mod bootstrap;
 mod runbooks;
 
 use super::*;
@@ -97,7 +98,13 @@ impl Cluster {
         self.store()
     }
 
-    /// The same with the vote of the quorum device.
+    /// Starts a new cluster without its other nodes.
+    fn unblock(&mut self, members: &[u32]) {
+        assert!(!self.ring(members));
+        assert_eq!(self.send(&Change::CancelWaitForAll), Ok(true));
+    }
+
+    /// Forms a ring with the vote of the quorum device.
     fn ring_with_device(&mut self, members: &[u32]) -> bool {
         self.ring(members);
         self.send(&Change::Device(device(true)))
@@ -174,16 +181,6 @@ impl Cluster {
         self.store()
     }
 
-    /// The first member reads this file in a reload that is refused. Returns whether the ring has
-    /// quorum then.
-    fn refuse(&mut self, options: &Options) -> bool {
-        let first = self.ring[0];
-        match self.nodes[&first].read(&file(options, first)) {
-            Some(change) => self.send(&change).expect("it is taken"),
-            None => self.store(),
-        }
-    }
-
     fn state(&self) -> &VoteState {
         self.nodes[&self.ring[0]].vote_state().expect("assembled")
     }
@@ -233,10 +230,7 @@ fn pair() -> Options {
 #[test]
 fn a_listed_node_becomes_a_voter_when_it_is_a_member() {
     let mut cluster = Cluster::of(&options(3));
-    let six = Options {
-        invited: [4, 5, 6].into(),
-        ..options(6)
-    };
+    let six = Options { ..options(6) };
     assert!(cluster.reload(&six));
     assert_eq!(
         (cluster.expected(), cluster.waiting()),
@@ -485,14 +479,14 @@ fn the_device_does_not_help_a_blank_node_to_found_a_second_cluster() {
     cluster.ring(&[1, 2, 3]);
     cluster.replace(2, &with_device());
     assert!(cluster.ring(&[1, 3]) && !cluster.ring_with_device(&[2]));
-    assert_eq!(cluster.waiting(), Some(Obstacle::NotFounded));
+    assert_eq!(cluster.waiting(), Some(Obstacle::Bootstrap));
     assert_eq!(cluster.send(&FORCE), Ok(true));
 }
 
 #[test]
 fn an_absent_founder_is_expected_and_votes_once_a_ring_with_quorum_has_seen_it() {
     let mut cluster = Cluster::blank(&options(3));
-    assert!(cluster.ring(&[1, 2]));
+    cluster.unblock(&[1, 2]);
     assert_eq!((cluster.expected(), cluster.waiting()), (3, None));
     assert!(!cluster.ring(&[2, 3]));
     cluster.full = vec![1, 2, 3];
@@ -500,33 +494,6 @@ fn an_absent_founder_is_expected_and_votes_once_a_ring_with_quorum_has_seen_it()
         cluster.ring(&[1, 2, 3]) && cluster.ring(&[2, 3]),
         "even before that is stored"
     );
-}
-
-#[test]
-fn only_nodes_that_agree_and_were_in_no_cluster_found_one() {
-    let mut cluster = Cluster::blank(&options(3));
-    let joined = StoredVotes::joining(ClusterId::default(), DiskId(99));
-    cluster.records.insert(3, VoteHistory::Stored(joined));
-    cluster.start(&[3], &options(3));
-    assert!(!cluster.ring(&[2, 3]));
-    cluster.start(&[1], &heavy(1));
-    assert!(cluster.ring(&[1, 2]));
-    assert_eq!(cluster.state().known(), &KnownSets::default());
-}
-
-#[test]
-fn a_node_that_was_added_founds_no_cluster_by_listing_only_itself() {
-    let alone = listing(&[3], &options(3));
-    let joined = StoredVotes::joining(ClusterId::default(), DiskId(99));
-    for (history, is_quorate) in [
-        (VoteHistory::Stored(joined), false),
-        (VoteHistory::Unreadable, true),
-    ] {
-        let mut cluster = Cluster::blank(&options(3));
-        cluster.records.insert(3, history);
-        cluster.start(&[3], &alone);
-        assert_eq!(cluster.ring(&[3]), is_quorate);
-    }
 }
 
 #[test]
@@ -749,7 +716,8 @@ fn a_partition_with_quorum_is_not_overruled_by_a_node_that_returns() {
     // Node 1 has the record of a former cluster with the same name and key.
     let new = listing(&[1, 4, 5], &options(3));
     cluster.start(&[1, 4, 5], &new);
-    assert!(cluster.ring(&[4, 5]) && cluster.ring(&[1, 4, 5]) && cluster.ring(&[1, 4]));
+    cluster.unblock(&[4, 5]);
+    assert!(cluster.ring(&[1, 4, 5]) && cluster.ring(&[1, 4]));
 }
 
 #[test]
@@ -900,7 +868,6 @@ fn a_decision_ends_the_proposals_of_its_version() {
         decided: Some(set("version=0.1 1:1 2:1")),
         pending: vec![set("version=0.2 2:1")],
         is_remembered: false,
-        is_reloaded: false,
     };
     assert_eq!(KnownSets::union([&decided, &behind].into_iter()), decided);
     assert_eq!(
@@ -910,18 +877,6 @@ fn a_decision_ends_the_proposals_of_its_version() {
         ),
         (2, 0)
     );
-}
-
-#[test]
-fn only_a_device_makes_founders_wait_for_more_than_quorum() {
-    for (options, obstacle) in [
-        (with_device(), Some(Obstacle::NotFounded)),
-        (options(2), None),
-    ] {
-        let mut cluster = Cluster::blank(&options);
-        assert!(!cluster.ring(&[1]));
-        assert_eq!(cluster.waiting(), obstacle);
-    }
 }
 
 #[test]

@@ -81,7 +81,10 @@ impl Roster {
         let flags = InfoFlags::default()
             .with(InfoFlags::TWO_NODE, voter_set.rules().two_node)
             .with(InfoFlags::QUORATE, view.is_quorate)
-            .with(InfoFlags::WAIT_FOR_ALL, settings.wait_for_all)
+            .with(
+                InfoFlags::WAIT_FOR_ALL,
+                settings.wait_for_all == votes::WaitForAll::Always,
+            )
             .with(
                 InfoFlags::LAST_MAN_STANDING,
                 settings.last_man_standing.is_some(),

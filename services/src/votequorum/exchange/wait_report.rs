@@ -11,7 +11,7 @@ use crate::node::time_limits::INSTALL_MAX;
 pub(crate) struct WaitReport {
     /// With the way out.
     text: Option<String>,
-    /// New nodes have yet to join, and nothing else is in the way.
+    /// Nodes have yet to join, and nothing else is in the way.
     is_harmless: bool,
     /// When it is reported, if it has not been yet.
     due: Option<Instant>,
@@ -43,7 +43,10 @@ impl WaitReport {
         if self.text.as_ref() != Some(&text) {
             *self = Self {
                 text: Some(text),
-                is_harmless: matches!(obstacle, Obstacle::NotJoined(_)),
+                is_harmless: matches!(
+                    obstacle,
+                    Obstacle::NotJoined(_) | Obstacle::Bootstrap | Obstacle::JustStarted
+                ),
                 due: Some(if may_pass { now + INSTALL_MAX } else { now }),
                 is_reloading: false,
             };

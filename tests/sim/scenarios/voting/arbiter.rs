@@ -299,9 +299,7 @@ fn an_arbiter_is_replaced_while_the_cluster_runs_but_not_while_a_node_is_absent(
 fn a_pair_keeps_its_arbiter_until_a_third_node_has_joined() {
     let mut world = cluster(seed!(), 2, options(2, &[0]));
     world.add("c", 3, true, 0);
-    // As `join` lists it. Otherwise it could found a cluster with a reinstalled b.
     let quorum = world.options.quorum.as_mut().expect("it has votes");
-    quorum.invited.insert(3);
     quorum.device.as_mut().expect("it has an arbiter").votes = Some(0);
     world.operate("a", Request::Cfg(cfg::Request::ReloadConfig));
     keeps_its_view(&mut world, "a", seconds(3));

@@ -192,7 +192,7 @@ impl World {
         let store = files
             .start(&self.machines.all[index].site)
             .expect("the file lists the new node");
-        let record = StoredVotes::joining(
+        let record = StoredVotes::blank(
             store.running().settings().cluster_id(),
             DiskId(self.rng.next()),
         );

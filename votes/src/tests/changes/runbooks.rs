@@ -168,101 +168,13 @@ fn last_men(file: &Options) -> Cluster {
 }
 
 #[test]
-fn after_a_reload_run_time_votes_give_way_to_nodes_that_could_found_a_cluster() {
-    for end in [Change::Reloaded, Change::ReloadRefused] {
-        let mut heavy_node = Cluster::of(&options(5));
-        let votes = Change::Votes { node: 1, votes: 4 };
-        assert_eq!(heavy_node.send(&votes), Ok(true));
-        assert!(heavy_node.ring(&[1, 2]));
-
-        for mut cluster in [last_men(&options(5)), heavy_node] {
-            assert_eq!(cluster.send(&end), Ok(false));
-            let obstacle = Obstacle::AbsentCouldFound(vec![3, 4, 5]);
-            assert_eq!(cluster.waiting(), Some(obstacle));
-            assert!(cluster.ring(&[1, 2, 3]) && !cluster.ring(&[1, 2]));
-            let advised = cluster.state().expected_min().expect("it can be forced");
-            assert_eq!(cluster.send(&Change::Expected(advised)), Ok(true));
-        }
-    }
-    assert!(last_men(&options(5)).reload(&options(5)), "not a command's");
-}
-
-#[test]
-fn an_edit_on_one_node_does_not_overrule_the_file_that_a_reload_finds_on_another() {
-    let mut cluster = last_men(&options(5));
-    assert!(cluster.refuse(&options(4)));
-    assert_eq!(cluster.send(&Change::ReloadRefused), Ok(false));
-    assert!(cluster.reload_by_hand(&options(4)));
-}
-
-#[test]
-fn a_reload_counts_through_restarts_of_the_members_until_the_next_shrink() {
-    let mut cluster = Cluster::of(&options(7));
-    cluster.shrink_to(&[1, 2, 3, 4, 5]);
-    assert!(cluster.reload_by_hand(&options(7)));
-    for node in 1..=5 {
-        cluster.start(&[node], &options(7));
-        assert!(cluster.ring(&[1, 2, 3, 4, 5]));
-    }
-    assert!(!cluster.ring(&[1, 2, 3]));
-
-    cluster.shrink_to(&[1, 2, 3, 4]);
-    cluster.shrink_to(&[1, 2, 3]);
-    cluster.shrink_to(&[1, 2]);
-    assert!(cluster.ring(&[1, 2, 5]), "node 5 remembers an old reload");
-}
-
-#[test]
-fn a_reload_keeps_the_last_men_if_no_other_nodes_can_found_a_cluster() {
-    let waiting = Options {
-        wait_for_all: Some(true),
-        ..options(5)
-    };
-    let invited = Options {
-        invited: [2, 3, 4, 5].into(),
-        ..options(5)
-    };
-    for file in [waiting, invited, options(4)] {
-        assert!(last_men(&file).reload_by_hand(&file), "{file:?}");
-    }
-}
-
-#[test]
 fn the_last_men_remove_the_other_nodes_by_a_reload() {
     for was_reloaded in [false, true] {
         let mut cluster = last_men(&options(5));
-        assert!(!was_reloaded || !cluster.reload_by_hand(&options(5)));
+        assert!(!was_reloaded || cluster.reload_by_hand(&options(5)));
         assert!(cluster.reload_by_hand(&options(2)));
         assert_eq!((cluster.expected(), cluster.waiting()), (2, None));
     }
-}
-
-#[test]
-fn a_refused_reload_of_the_same_votes_overrules_only_a_temporary_force() {
-    let mut cluster = forced_alone(&options(3));
-    assert_eq!(cluster.send(&Change::ReloadRefused), Ok(false));
-    assert!(cluster.reload_by_hand(&options(1)));
-
-    let mut cluster = forced_alone(&options(3));
-    assert_eq!(cluster.send(&FORCE), Ok(true));
-    assert_eq!(cluster.send(&Change::ReloadRefused), Ok(true));
-}
-
-#[test]
-fn a_reload_counts_against_downscaling() {
-    let file = Options {
-        allow_downscale: true,
-        expected_votes: Some(3),
-        ..options(5)
-    };
-    let mut cluster = Cluster::of(&file);
-    for node in [5, 4] {
-        cluster
-            .deliver(node, &Change::Leaving)
-            .expect("it is taken");
-        cluster.store();
-    }
-    assert!(cluster.ring(&[1, 2]) && !cluster.reload_by_hand(&file));
 }
 
 #[test]
@@ -380,7 +292,8 @@ fn a_reinstalled_node_counts_beside_half_of_the_votes() {
     assert_eq!(cluster.waiting(), None);
 
     let mut cluster = Cluster::blank(&options(4));
-    assert!(cluster.ring(&[1, 2, 3]) && cluster.ring(&[1, 3, 4]));
+    cluster.unblock(&[1, 2, 3]);
+    assert!(cluster.ring(&[1, 3, 4]));
 }
 
 #[test]
@@ -427,54 +340,6 @@ fn two_node_ends_with_the_reload_that_takes_it_out() {
 }
 
 #[test]
-fn a_pair_that_is_cut_has_one_side_once_two_node_is_taken_out() {
-    let mut cluster = Cluster::of(&pair());
-    for (node, other) in [(1, 2), (2, 1)] {
-        assert!(cluster.ring(&[node]));
-        let obstacle = Some(Obstacle::AbsentCouldFound(vec![other, 3]));
-        assert_eq!(cluster.state().obstacle(&settings(&options(3))), obstacle);
-        assert!(!cluster.reload(&options(3)));
-        assert_eq!(cluster.waiting(), obstacle);
-    }
-    cluster.start(&[3], &options(3));
-    assert!(cluster.ring(&[2, 3]) && !cluster.ring(&[1]));
-}
-
-#[test]
-fn the_total_is_that_of_the_votes_in_force_whichever_file_decides() {
-    let mut cluster = Cluster::of(&pair());
-    cluster.ring(&[1]);
-    assert_eq!(cluster.send(&Change::Votes { node: 1, votes: 3 }), Ok(true));
-    assert!(!cluster.reload(&options(3)));
-    let Verdict { total, quorum, .. } = cluster.state().verdict();
-    let counted = cluster.nodes[&1].counted_set();
-    assert_eq!(counted.seat(1).map(|seat| seat.votes), Some(total));
-    assert_eq!(quorum, total + 1);
-}
-
-#[test]
-fn a_founder_that_has_never_started_counts_among_the_new_nodes() {
-    let mut cluster = Cluster::blank(&options(3));
-    assert!(cluster.ring(&[1, 2]) && !cluster.reload(&options(5)));
-    assert_eq!(
-        cluster.waiting(),
-        Some(Obstacle::AbsentCouldFound(vec![3, 4, 5]))
-    );
-}
-
-#[test]
-fn invited_nodes_found_no_cluster_even_without_their_state_unless_all_nodes_are_present() {
-    let invited = Options {
-        invited: [2, 3].into(),
-        ..options(3)
-    };
-    let mut cluster = Cluster::blank(&invited);
-    assert!(!cluster.ring(&[2, 3]));
-    cluster.start(&[1, 2, 3], &invited);
-    assert!(cluster.ring(&[1, 2, 3]) && cluster.ring(&[2, 3]));
-}
-
-#[test]
 fn a_reload_is_on_its_way_until_its_wish_is_delivered() {
     let mut cluster = Cluster::of(&options(1));
     let node = cluster.nodes.get_mut(&1).expect("it runs");
@@ -482,7 +347,7 @@ fn a_reload_is_on_its_way_until_its_wish_is_delivered() {
     assert!(node.is_reloading());
     node.apply(1, &wish).expect("it is taken");
     assert!(!node.is_reloading());
-    assert_eq!(node.waiting(), Some(Obstacle::AbsentCouldFound(vec![2, 3])));
+    assert_eq!(node.waiting(), Some(Obstacle::NotJoined(vec![2, 3])));
 }
 
 #[test]
@@ -496,7 +361,7 @@ fn a_tie_breaker_that_boots_out_of_reach_has_no_quorum_beside_the_forced_half() 
     assert_eq!(cluster.send(&Change::Expected(1)), Ok(true));
     cluster.start(&[1], &file);
     assert!(!cluster.ring(&[1]));
-    assert_eq!(cluster.waiting(), None, "corosync has no quorum either");
+    assert_eq!(cluster.waiting(), Some(Obstacle::JustStarted));
     assert!(cluster.ring(&[1, 2]) && cluster.ring(&[1]));
 }
 
@@ -509,88 +374,6 @@ fn the_tie_breaker_starts_with_a_file_in_which_its_half_is_a_majority() {
     let mut cluster = Cluster::of(&with_tie_breaker(4));
     cluster.start(&[1, 2], &with_tie_breaker(3));
     assert!(cluster.ring(&[1, 2]));
-}
-
-#[test]
-fn a_cluster_gives_way_to_new_nodes_that_could_found_another() {
-    for (before, after) in [(1, 3), (2, 5), (1, 5)] {
-        let mut cluster = Cluster::of(&options(before));
-        let new: Vec<u32> = (before + 1..=after).collect();
-        let obstacle = Some(Obstacle::AbsentCouldFound(new.clone()));
-        assert_eq!(
-            cluster.state().obstacle(&settings(&options(after))),
-            obstacle
-        );
-        assert!(!cluster.reload(&options(after)));
-        assert_eq!(cluster.waiting(), obstacle);
-        cluster.start(&new, &options(after));
-        let majority: Vec<u32> = (1..=after / 2 + 1).collect();
-        assert!(cluster.ring(&majority), "as with corosync");
-    }
-}
-
-#[test]
-fn a_cluster_gives_way_to_new_nodes_that_could_found_another_with_a_reinstalled_one() {
-    let mut cluster = Cluster::of(&options(3));
-    assert!(cluster.reload(&options(5)));
-    cluster.reinstall(3, &options(5));
-    cluster.start(&[4, 5], &options(5));
-    assert!(cluster.ring(&[3, 4, 5]) && !cluster.ring(&[1, 2]));
-    assert_eq!(
-        cluster.waiting(),
-        Some(Obstacle::AbsentCouldFound(vec![3, 4, 5]))
-    );
-}
-
-#[test]
-fn expected_votes_overrule_no_file_that_is_read_later() {
-    let mut cluster = Cluster::of(&options(2));
-    assert_eq!(cluster.send(&Change::Expected(2)), Ok(true));
-    cluster.start(&[2], &options(5));
-    assert!(!cluster.ring(&[1, 2]));
-    let obstacle = Obstacle::AbsentCouldFound(vec![3, 4, 5]);
-    assert_eq!(cluster.nodes[&1].waiting(), Some(obstacle));
-}
-
-#[test]
-fn a_cluster_does_not_give_way_to_new_nodes_that_have_only_a_tie() {
-    let with_tie_breaker = |count| Options {
-        tie_breaker: Some(TieBreaker::Highest),
-        ..options(count)
-    };
-    let mut cluster = Cluster::of(&with_tie_breaker(2));
-    assert!(cluster.reload(&with_tie_breaker(4)));
-    cluster.start(&[3, 4], &with_tie_breaker(4));
-    assert!(!cluster.ring(&[3, 4]));
-}
-
-#[test]
-fn force_or_the_old_file_ends_the_wait_for_new_nodes() {
-    for change in [Change::Expected(1), FORCE] {
-        let mut cluster = Cluster::of(&options(1));
-        assert!(!cluster.reload(&options(3)));
-        assert_eq!(cluster.send(&change), Ok(true));
-    }
-    let mut cluster = Cluster::of(&options(1));
-    assert!(!cluster.reload(&options(3)));
-    assert!(cluster.reload(&options(1)));
-}
-
-#[test]
-fn new_nodes_that_cannot_found_a_cluster_cost_no_quorum() {
-    let invited = Options {
-        invited: [2, 3].into(),
-        ..options(3)
-    };
-    let waiting = Options {
-        wait_for_all: Some(true),
-        ..options(3)
-    };
-    for after in [options(2), invited, waiting] {
-        let mut cluster = Cluster::of(&options(1));
-        assert_eq!(cluster.state().obstacle(&settings(&after)), None);
-        assert!(cluster.reload(&after), "{after:?}");
-    }
 }
 
 /// `count` nodes with corosync-qdevice, `ffsplit`, and the server `id`.
@@ -618,85 +401,6 @@ fn a_file_must_not_cost_a_vote_of_qdevice_that_is_needed() {
         let files = [served(2, 1), served(3, 1), served(2, 2)];
         let obstacles = files.map(|next| cluster.nodes[&1].device_obstacle(&settings(&next)));
         assert_eq!(obstacles.map(|it| it.is_some()), refused);
-    }
-}
-
-#[test]
-fn a_file_that_is_refused_for_qdevice_founds_no_second_cluster() {
-    for (count, keeps_quorum) in [(3, true), (4, false), (5, false)] {
-        let mut cluster = Cluster::of(&served(2, 1));
-        cluster.ring_with_device(&[1]);
-        assert_eq!(cluster.refuse(&served(count, 1)), keeps_quorum);
-
-        let others: Vec<u32> = (2..=count).collect();
-        cluster.reinstall(2, &served(count, 1));
-        cluster.start(&others[1..], &served(count, 1));
-        assert_eq!(cluster.ring(&others), !keeps_quorum);
-        assert_eq!(cluster.ring_with_device(&others), !keeps_quorum);
-    }
-}
-
-#[test]
-fn a_refused_file_whose_new_nodes_could_found_a_cluster_counts_until_it_is_taken_back() {
-    let mut cluster = Cluster::of(&options(2));
-    assert!(!cluster.refuse(&options(5)));
-    assert_eq!(
-        cluster.waiting(),
-        Some(Obstacle::AbsentCouldFound(vec![3, 4, 5]))
-    );
-    assert!(!cluster.ring(&[1, 2]), "also in the next ring");
-    assert!(
-        cluster.refuse(&options(2)),
-        "the old file, refused for another reason"
-    );
-    assert!(!cluster.refuse(&options(5)) && cluster.reload(&options(2)));
-    assert!(!cluster.refuse(&options(5)));
-    assert_eq!(cluster.send(&Change::Expected(2)), Ok(true));
-    assert!(cluster.ring(&[1, 2]));
-    assert!(
-        !cluster.refuse(&options(5)),
-        "-e overrules only what was read before"
-    );
-}
-
-#[test]
-fn a_refused_file_changes_no_voter_and_costs_quorum_only_when_the_absent_nodes_could_win_it() {
-    let mut cluster = Cluster::of(&options(3));
-    assert!(cluster.refuse(&options(5)));
-    assert_eq!((cluster.expected(), cluster.waiting()), (3, None));
-    assert!(!cluster.ring(&[1, 2]), "node 3 may be reinstalled");
-    assert!(cluster.ring(&[1, 2, 3]));
-}
-
-#[test]
-fn a_node_that_has_read_a_file_without_two_node_has_no_quorum_alone() {
-    let mut cluster = Cluster::of(&pair());
-    assert!(cluster.refuse(&options(2)));
-    assert!(cluster.ring(&[2]), "its own file counts");
-    assert!(!cluster.ring(&[1]));
-    assert_eq!(cluster.waiting(), Some(Obstacle::TwoNodeEnds));
-    assert!(cluster.reload(&pair()), "it does not wait for all nodes");
-}
-
-#[test]
-fn a_refused_file_counts_after_its_node_has_left_until_that_returns_or_a_reload() {
-    let mut cluster = Cluster::of(&options(3));
-    assert!(!cluster.refuse(&options(7)) && !cluster.ring(&[2, 3]));
-    cluster.start(&[2], &options(3));
-    assert!(!cluster.ring(&[2, 3]), "node 3 remembers it");
-    cluster.start(&[1], &options(3));
-    assert!(cluster.ring(&[1, 2, 3]));
-    assert!(!cluster.refuse(&options(7)) && !cluster.ring(&[2, 3]));
-    assert!(cluster.reload(&options(3)) && cluster.ring(&[2, 3]));
-}
-
-#[test]
-fn only_a_permanent_force_overrules_a_file_that_is_refused_after_it() {
-    for (force, is_kept) in [(Force::Temporary, false), (Force::Permanent, true)] {
-        let mut cluster = Cluster::of(&options(3));
-        cluster.ring(&[1, 2]);
-        assert_eq!(cluster.send(&Change::Force(force)), Ok(true));
-        assert_eq!(cluster.refuse(&options(7)), is_kept);
     }
 }
 
@@ -767,15 +471,6 @@ fn a_superseded_file_costs_no_quorum_whoever_has_the_majority_by_it() {
 }
 
 #[test]
-fn a_file_that_favours_an_absent_voter_counts_even_if_the_reload_finds_it_on_one_node() {
-    let mut cluster = Cluster::of(&options(3));
-    assert!(cluster.ring(&[1, 2]) && !cluster.refuse(&heavy(3)));
-    cluster.reinstall(3, &heavy(3));
-    assert!(cluster.ring(&[3]) && !cluster.ring(&[1, 2]));
-    assert!(cluster.reload(&options(3)), "the file is restored");
-}
-
-#[test]
 fn only_a_file_that_was_read_has_to_be_restored() {
     let mut cluster = Cluster::of(&options(3));
     cluster.ring(&[1, 2]);
@@ -784,20 +479,4 @@ fn only_a_file_that_was_read_has_to_be_restored() {
     assert!(!advice::explain(cluster.state(), &obstacle).contains("restore"));
     cluster.reload(&heavy(3));
     assert!(advice::explain(cluster.state(), &obstacle).contains("restore"));
-}
-
-#[test]
-fn a_cluster_gives_way_to_voters_that_could_found_another_if_they_are_reinstalled() {
-    for (votes_of_absent, keeps_quorum) in [(2, true), (3, false)] {
-        let mut cluster = Cluster::of(&options(3));
-        cluster.ring(&[1, 2]);
-        let mut file = options(3);
-        file.nodes[2].votes = votes_of_absent;
-        assert_eq!(cluster.reload(&file), keeps_quorum);
-
-        cluster.reinstall(3, &file);
-        assert_eq!(cluster.ring(&[3]), !keeps_quorum);
-        assert_eq!(cluster.ring(&[1, 2]), keeps_quorum);
-        assert!(cluster.ring(&[1, 2, 3]));
-    }
 }
