@@ -100,7 +100,7 @@ events! {
         /// The voters that were absent.
         absent: Vec<u32>,
     },
-    /// The votes in this node's configuration file are not in force.
+    /// The votes in this node's configuration file are not active.
     VotesWait "votes_wait" {
         /// Why, and what to do.
         reason: String,

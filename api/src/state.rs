@@ -227,7 +227,7 @@ pub struct Quorum {
     pub reason: Option<String>,
     /// The members whose loss alone would end quorum.
     pub decisive: Vec<u32>,
-    /// The voter sets in force, ascending, in the format of the state directory. Empty before the
+    /// The active voter sets, ascending, in the format of the state directory. Empty before the
     /// first ring.
     pub voter_sets: Vec<String>,
     /// How often quorum has been forced.
@@ -241,9 +241,9 @@ pub struct Quorum {
     pub without_vote: Vec<u32>,
     /// A change of the votes is on its way, and is expected to end by itself.
     pub is_changing: bool,
-    /// Why the votes of this node's file are not in force, and what to do.
+    /// Why the votes of this node's file are not active, and what to do.
     pub obstacle: Option<String>,
-    /// The options of the `quorum` section that are in force.
+    /// The options of the `quorum` section that are active.
     pub options: Vec<QuorumOption>,
     /// `None` if no quorum device is configured or registered.
     pub device: Option<Device>,
@@ -363,7 +363,7 @@ pub struct Node {
     pub is_removed: bool,
     /// Its addresses in the node list, by ascending link.
     pub addresses: Vec<IpAddr>,
-    /// Its votes in force, or else those of the file. 0 without a quorum provider.
+    /// Its active votes, or else those of the file. 0 without a quorum provider.
     pub votes: u32,
     /// It is a member, and has reported that the quorum device votes for it.
     pub has_device_vote: bool,

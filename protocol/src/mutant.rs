@@ -202,7 +202,7 @@ mutants! {
     // Voter sets.
     /// A ring proposes a voter set that it does not win.
     UnwinnableProposal,
-    /// A node that starts takes its edited file for the voter set in force.
+    /// A node that starts takes its edited file for the active voter set.
     FileWinsAtStart,
     /// A voter set is replaced although the other voters could still win it with the quorum device.
     DeviceIsWitness,

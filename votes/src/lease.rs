@@ -458,7 +458,7 @@ pub fn length_for(absence_max: Duration, settings: &Settings) -> Duration {
         .filter(|device| device.votes > 0 && settings.lease)
     {
         Some(device) if device.arbiters != 0 => usual + ARBITER_VOTE,
-        Some(device) if settings.voter_set.seats().len() == 2 => {
+        Some(device) if settings.voter_set.voters().len() == 2 => {
             usual.max(device.timeout * 6 / 5) + DEVICE_VOTE
         }
         Some(_) => usual + DEVICE_VOTE,

@@ -5,11 +5,11 @@ use std::{sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Rules, Seat, TieBreaker, VoterSet, VotesError};
+use crate::{Rules, TieBreaker, Voter, VoterSet, VotesError};
 
 /// A node of the node list, and its votes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Voter {
+pub struct ListedVotes {
     /// The node's id.
     pub node: u32,
     /// The node's votes; 0 for a node that does not participate in quorum.
@@ -22,7 +22,7 @@ pub struct Options {
     /// The id of this node.
     pub node: u32,
     /// All listed nodes, including this one, with their `quorum_votes` (1 by default).
-    pub nodes: Vec<Voter>,
+    pub nodes: Vec<ListedVotes>,
     /// `expected_votes`.
     pub expected_votes: Option<u32>,
     /// `votes`: the votes of this node; overrides the list.
@@ -295,7 +295,7 @@ impl Options {
             );
         }
         if self.last_man_standing {
-            if let Some(Voter { node, votes }) = uneven {
+            if let Some(ListedVotes { node, votes }) = uneven {
                 wrong.push(Contradiction::LastManStandingVotes { node, votes });
             }
             cautions.push(Caution::LastManStanding);
@@ -318,12 +318,12 @@ impl Options {
             two_node,
             tie_breaker: self.tie_breaker.clone(),
         };
-        let seats = voters.iter().map(|&Voter { node, votes }| Seat {
+        let voters = voters.iter().map(|&ListedVotes { node, votes }| Voter {
             node,
             votes,
-            holder: None,
+            machine: None,
         });
-        let voter_set = match VoterSet::new(seats.collect(), rules) {
+        let voter_set = match VoterSet::new(voters.collect(), rules) {
             Ok(voter_set) => Arc::new(voter_set),
             Err(error) => {
                 wrong.push(error.into());
@@ -365,7 +365,7 @@ impl Options {
         }
     }
 
-    fn voters(&self) -> Vec<Voter> {
+    fn voters(&self) -> Vec<ListedVotes> {
         let mut voters = self.nodes.clone();
         for voter in voters.iter_mut().filter(|voter| voter.node == self.node) {
             voter.votes = self.votes.unwrap_or(voter.votes);
@@ -478,7 +478,7 @@ impl Options {
 
 /// With `master_wins`, a single node has quorum if it has the device's vote. All other nodes
 /// together must not have a majority then.
-fn check_master(device: DeviceSettings, voters: &[Voter], expected: u32) -> Option<Caution> {
+fn check_master(device: DeviceSettings, voters: &[ListedVotes], expected: u32) -> Option<Caution> {
     let votes = || voters.iter().map(|voter| u64::from(voter.votes));
     let sum = votes().sum::<u64>();
     let single = votes().min()?;

@@ -9,7 +9,9 @@ use super::*;
 fn options(count: u32) -> Options {
     Options {
         node: 1,
-        nodes: (1..=count).map(|node| Voter { node, votes: 1 }).collect(),
+        nodes: (1..=count)
+            .map(|node| ListedVotes { node, votes: 1 })
+            .collect(),
         ..Options::default()
     }
 }
@@ -173,11 +175,11 @@ fn six_hundred_votes_split_unevenly_are_quorum_for_the_larger_side_only() {
     // Scenario 78: if quorum were stored in one byte, it would be 45.
     let options = Options {
         nodes: vec![
-            Voter {
+            ListedVotes {
                 node: 1,
                 votes: 299,
             },
-            Voter {
+            ListedVotes {
                 node: 2,
                 votes: 301,
             },
@@ -195,17 +197,17 @@ fn six_hundred_votes_split_unevenly_are_quorum_for_the_larger_side_only() {
 
 #[test]
 fn votes_that_no_cluster_has_are_refused_before_they_overflow() {
-    let many = Voter {
+    let many = ListedVotes {
         node: 1,
         votes: u32::MAX,
     };
     let options = Options {
-        nodes: vec![many, Voter { node: 2, ..many }],
+        nodes: vec![many, ListedVotes { node: 2, ..many }],
         ..options(2)
     };
     assert_eq!(wrong(&options), [Contradiction::Votes(VotesError::TooMany)]);
     let none = Options {
-        nodes: vec![Voter { node: 1, votes: 0 }],
+        nodes: vec![ListedVotes { node: 1, votes: 0 }],
         ..options
     };
     assert_eq!(wrong(&none), [Contradiction::Votes(VotesError::None)]);
@@ -708,7 +710,7 @@ fn the_votes_that_a_master_needs_follow_the_lightest_node() {
         master_wins: true,
         ..DeviceOptions::default()
     });
-    let nodes = (1..=4).map(|node| Voter { node, votes: 3 }).collect();
+    let nodes = (1..=4).map(|node| ListedVotes { node, votes: 3 }).collect();
     let caution = Caution::MasterBesideMajority { votes: 1, least: 6 };
     assert_eq!(
         cautions(&Options {
@@ -821,7 +823,12 @@ fn contradictions_are_refused_each_with_its_reason() {
     let device = Some(DeviceOptions::default());
     let tie_breaker = Some(TieBreaker::Lowest);
     let list = options(4);
-    let uneven = || vec![Voter { node: 1, votes: 2 }, Voter { node: 2, votes: 1 }];
+    let uneven = || {
+        vec![
+            ListedVotes { node: 1, votes: 2 },
+            ListedVotes { node: 2, votes: 1 },
+        ]
+    };
     let device_with = |votes| {
         Some(DeviceOptions {
             votes: Some(votes),

@@ -31,14 +31,14 @@ pub struct Machine {
 
 /// A node's place in a voter set.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub struct Seat {
+pub struct Voter {
     /// The node's id.
     pub node: u32,
     /// Its votes; may be 0.
     pub votes: u32,
     /// The machine that has these votes. `None` in a configuration file, and for a node that has
     /// been absent since the cluster was founded.
-    pub holder: Option<Machine>,
+    pub machine: Option<Machine>,
 }
 
 /// The order of voter sets. That of a configuration file has the default, which is the lowest.
@@ -87,7 +87,7 @@ pub struct Rules {
 pub struct VoterSet {
     /// Its place in the order of voter sets.
     pub version: Version,
-    seats: Vec<Seat>,
+    voters: Vec<Voter>,
     rules: Rules,
     adjustment: Option<Adjustment>,
 }
@@ -126,20 +126,20 @@ impl VoterSet {
     ///
     /// # Errors
     /// If the votes or the seats exceed their limits, or a node is listed twice.
-    pub fn new(mut seats: Vec<Seat>, mut rules: Rules) -> Result<Self, VotesError> {
+    pub fn new(mut voters: Vec<Voter>, mut rules: Rules) -> Result<Self, VotesError> {
         let listed = if let Some(TieBreaker::List(nodes)) = &rules.tie_breaker {
             nodes.len()
         } else {
             0
         };
-        if seats.len().max(listed) > Self::VOTERS_MAX {
+        if voters.len().max(listed) > Self::VOTERS_MAX {
             return Err(VotesError::TooLarge);
         }
-        seats.sort_unstable();
-        if let Some(pair) = seats.windows(2).find(|pair| pair[0].node == pair[1].node) {
+        voters.sort_unstable();
+        if let Some(pair) = voters.windows(2).find(|pair| pair[0].node == pair[1].node) {
             return Err(VotesError::Twice(pair[0].node));
         }
-        let total: u64 = seats.iter().map(|seat| u64::from(seat.votes)).sum();
+        let total: u64 = voters.iter().map(|voter| u64::from(voter.votes)).sum();
         if total + u64::from(rules.device_votes) + u64::from(rules.extra_votes)
             > Self::VOTES_MAX.into()
         {
@@ -148,7 +148,7 @@ impl VoterSet {
         if total == 0 {
             return Err(VotesError::None);
         }
-        rules.two_node &= seats.len() == 2;
+        rules.two_node &= voters.len() == 2;
         rules.arbiters = if rules.device_votes == 0 {
             0
         } else {
@@ -156,7 +156,7 @@ impl VoterSet {
         };
         Ok(Self {
             version: Version::default(),
-            seats,
+            voters,
             rules,
             adjustment: None,
         })
@@ -169,7 +169,7 @@ impl VoterSet {
     pub fn with_adjustment(mut self, mut adjustment: Adjustment) -> Result<Self, VotesError> {
         adjustment
             .votes
-            .retain(|node, votes| self.seat(*node).is_some_and(|seat| seat.votes != *votes));
+            .retain(|node, votes| self.voter(*node).is_some_and(|voter| voter.votes != *votes));
         let adjusted = self.apply(&adjustment)?;
         let is_void = adjustment == Adjustment::default()
             || adjustment.force.is_none() && adjusted.is_like(&self.listed());
@@ -198,7 +198,7 @@ impl VoterSet {
 
     /// For the log: `nodes 1, 2 and 3; expected votes: 3`.
     pub fn summary(&self) -> String {
-        let nodes: Vec<u32> = self.seats.iter().map(|seat| seat.node).collect();
+        let nodes: Vec<u32> = self.voters.iter().map(|voter| voter.node).collect();
         let mut text = api::list_ids(&nodes);
         if self.rules.device_votes > 0 {
             text += ", and the quorum device";
@@ -228,11 +228,11 @@ impl VoterSet {
     }
 
     fn apply(&self, adjustment: &Adjustment) -> Result<Self, VotesError> {
-        let mut seats = self.seats.clone();
-        for seat in &mut seats {
-            seat.votes = *adjustment.votes.get(&seat.node).unwrap_or(&seat.votes);
+        let mut voters = self.voters.clone();
+        for voter in &mut voters {
+            voter.votes = *adjustment.votes.get(&voter.node).unwrap_or(&voter.votes);
         }
-        let mut set = Self::new(seats, self.rules.clone())?;
+        let mut set = Self::new(voters, self.rules.clone())?;
         set.version = self.version;
         // The nodes that are left outweigh the device, which may be gone as well, unless the
         // operator expects its votes. It gets them back as the nodes return.
@@ -261,15 +261,15 @@ impl VoterSet {
     }
 
     /// The seats, ascending by node.
-    pub fn seats(&self) -> &[Seat] {
-        &self.seats
+    pub fn voters(&self) -> &[Voter] {
+        &self.voters
     }
 
     /// The seat of a node.
-    pub fn seat(&self, node: u32) -> Option<&Seat> {
-        self.seats.get(
-            self.seats
-                .binary_search_by_key(&node, |seat| seat.node)
+    pub fn voter(&self, node: u32) -> Option<&Voter> {
+        self.voters.get(
+            self.voters
+                .binary_search_by_key(&node, |voter| voter.node)
                 .ok()?,
         )
     }
@@ -281,7 +281,7 @@ impl VoterSet {
 
     /// The votes of all seats, without the device's.
     pub fn total(&self) -> u32 {
-        self.seats.iter().map(|seat| seat.votes).sum()
+        self.voters.iter().map(|voter| voter.votes).sum()
     }
 
     /// The expected votes, of which quorum requires more than half.
@@ -293,10 +293,10 @@ impl VoterSet {
     /// none of its candidates has votes.
     pub fn tie_breaker_node(&self) -> Option<u32> {
         let mut voters = self
-            .seats
+            .voters
             .iter()
-            .filter(|seat| seat.votes > 0)
-            .map(|seat| seat.node);
+            .filter(|voter| voter.votes > 0)
+            .map(|voter| voter.node);
         match self.rules.tie_breaker.as_ref()? {
             TieBreaker::Lowest => voters.next(),
             TieBreaker::Highest => voters.next_back(),
@@ -309,18 +309,18 @@ impl VoterSet {
 
     /// Whether it lists the same votes and rules as a file. The holders of the seats are ignored.
     pub(crate) fn has_votes_of(&self, file: &Self) -> bool {
-        let votes = |seat: &Seat| (seat.node, seat.votes);
+        let votes = |voter: &Voter| (voter.node, voter.votes);
         self.rules == file.rules
             && self
-                .seats
+                .voters
                 .iter()
                 .map(votes)
-                .eq(file.seats.iter().map(votes))
+                .eq(file.voters.iter().map(votes))
     }
 
     /// Whether both are equal except for their versions.
     pub fn is_like(&self, other: &Self) -> bool {
-        self.seats == other.seats
+        self.voters == other.voters
             && self.rules == other.rules
             && self.adjustment == other.adjustment
     }
@@ -373,9 +373,9 @@ impl fmt::Display for VoterSet {
         if let Some(adjustment) = &self.adjustment {
             write!(f, " adjusted={adjustment}")?;
         }
-        for seat in &self.seats {
-            write!(f, " {}:{}", seat.node, seat.votes)?;
-            if let Some(Machine { disk, address }) = seat.holder {
+        for voter in &self.voters {
+            write!(f, " {}:{}", voter.node, voter.votes)?;
+            if let Some(Machine { disk, address }) = voter.machine {
                 write!(f, ":{:016x}:{address:x}", disk.0)?;
             }
         }
@@ -404,7 +404,7 @@ impl FromStr for VoterSet {
     type Err = VotesError;
 
     fn from_str(text: &str) -> Result<Self, VotesError> {
-        let mut seats = Vec::new();
+        let mut voters = Vec::new();
         let mut rules = Rules::default();
         let mut version = None;
         let mut expected = 0;
@@ -428,7 +428,7 @@ impl FromStr for VoterSet {
                     rules.tie_breaker = Some(TieBreaker::List(nodes));
                 }
                 Some(_) => {}
-                None => seats.push(parse_seat(word).ok_or(VotesError::Malformed)?),
+                None => voters.push(parse_voter(word).ok_or(VotesError::Malformed)?),
             }
         }
         let (forced, count) = version.ok_or(VotesError::Malformed)?;
@@ -438,27 +438,27 @@ impl FromStr for VoterSet {
         };
         Ok(Self {
             version,
-            ..Self::new(seats, rules)?
+            ..Self::new(voters, rules)?
                 .expecting(expected)
                 .with_adjustment(adjustment)?
         })
     }
 }
 
-fn parse_seat(word: &str) -> Option<Seat> {
+fn parse_voter(word: &str) -> Option<Voter> {
     let mut parts = word.split(':');
-    let mut seat = Seat {
+    let mut voter = Voter {
         node: parts.next()?.parse().ok()?,
         votes: parts.next()?.parse().ok()?,
-        holder: None,
+        machine: None,
     };
     if let Some(disk) = parts.next() {
-        seat.holder = Some(Machine {
+        voter.machine = Some(Machine {
             disk: DiskId(u64::from_str_radix(disk, 16).ok()?),
             address: u32::from_str_radix(parts.next().unwrap_or("0"), 16).ok()?,
         });
     }
-    Some(seat)
+    Some(voter)
 }
 
 fn parse<T: FromStr>(text: &str) -> Result<T, VotesError> {

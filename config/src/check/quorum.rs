@@ -9,7 +9,9 @@
 use std::{hash::BuildHasher as _, time::Duration};
 
 use protocol::{NodeId, links::FailureDetection};
-use votes::{Caution, Contradiction, DeviceOptions, DeviceServer, Options, TieBreaker, Voter};
+use votes::{
+    Caution, Contradiction, DeviceOptions, DeviceServer, ListedVotes, Options, TieBreaker,
+};
 
 use crate::{
     arbiters::{self, ListedArbiter},
@@ -163,7 +165,7 @@ impl Checker<'_> {
     fn options(&mut self) -> Options {
         let section = self.section;
         let flag = |name| section.boolean(name).value;
-        let voters = self.cluster.nodes.iter().map(|node| Voter {
+        let voters = self.cluster.nodes.iter().map(|node| ListedVotes {
             node: node.node.get(),
             votes: node.votes,
         });

@@ -69,9 +69,9 @@ fn the_shortest_section_counts_one_vote_for_each_node() {
     assert_eq!(
         quorum
             .voter_set
-            .seats()
+            .voters()
             .iter()
-            .map(|seat| (seat.node, seat.votes))
+            .map(|voter| (voter.node, voter.votes))
             .collect::<Vec<_>>(),
         [(1, 1), (2, 1)]
     );

@@ -16,7 +16,7 @@ pub(crate) struct VoteFacts<'a> {
     pub(crate) stored: u64,
     /// There is no quorum, or absent nodes hold up the votes of the file.
     pub(crate) needs_force: bool,
-    /// The nodes of the voter sets in force.
+    /// The nodes of the active voter sets.
     pub(crate) voters: &'a BTreeSet<NodeId>,
 }
 

@@ -70,7 +70,7 @@ pub fn settings(node: u32, nodes: u32) -> ExecutiveSettings {
 /// Settings with a quorum provider and this token timeout.
 pub fn voting(node: u32, nodes: u32, token_timeout: Duration) -> ExecutiveSettings {
     let voters = (1..=nodes)
-        .map(|node| votes::Voter { node, votes: 1 })
+        .map(|node| votes::ListedVotes { node, votes: 1 })
         .collect();
     let options = votes::Options {
         node,

@@ -19,7 +19,7 @@ use protocol::{
     BootId, RingId, RingSeq,
     ring::{Class, Delivery, Guarantee, Visits},
 };
-use votes::{DeviceOptions, DeviceSettings, Options, StoredVotes, TieBreaker, Voter};
+use votes::{DeviceOptions, DeviceSettings, ListedVotes, Options, StoredVotes, TieBreaker};
 
 use super::*;
 use crate::{
@@ -95,7 +95,9 @@ struct Client(u32, ClientId);
 fn options(count: u32) -> Options {
     Options {
         node: 1,
-        nodes: (1..=count).map(|node| Voter { node, votes: 1 }).collect(),
+        nodes: (1..=count)
+            .map(|node| ListedVotes { node, votes: 1 })
+            .collect(),
         ..Options::default()
     }
 }

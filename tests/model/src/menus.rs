@@ -1,6 +1,6 @@
 //! The configuration files among which the administrator chooses.
 
-use votes::{DeviceOptions, Options, TieBreaker, Voter};
+use votes::{DeviceOptions, ListedVotes, Options, TieBreaker};
 
 use crate::Cluster;
 
@@ -9,7 +9,7 @@ fn plain(votes: &[u32]) -> Options {
     let nodes = (1..)
         .zip(votes)
         .filter(|(_, votes)| **votes > 0)
-        .map(|(node, &votes)| Voter { node, votes });
+        .map(|(node, &votes)| ListedVotes { node, votes });
     Options {
         nodes: nodes.collect(),
         ..Options::default()

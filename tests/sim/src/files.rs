@@ -20,7 +20,7 @@ use services::{
         Suffix, WriteError, WriteJob,
     },
 };
-use votes::{TieBreaker, Voter};
+use votes::{ListedVotes, TieBreaker};
 
 pub use self::directory::Directory;
 use crate::{
@@ -144,7 +144,7 @@ impl ConfigFile {
 
     fn quorum(&self, machine: usize) -> votes::Options {
         let voter = |machine: usize| {
-            Some(Voter {
+            Some(ListedVotes {
                 node: nodeid(machine),
                 votes: self.votes[machine]?.into(),
             })

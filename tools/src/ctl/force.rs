@@ -66,9 +66,9 @@ impl Options {
             } else {
                 set.listed()
             };
-            set.seats()
+            set.voters()
                 .iter()
-                .any(|seat| seat.votes > 0 && !state.is_member(seat.node))
+                .any(|voter| voter.votes > 0 && !state.is_member(voter.node))
         };
         let expects_absent = super::what_if::voter_sets(state)
             .last()

@@ -109,12 +109,12 @@ fn explanation_text(state: &NodeState, explanation: &Explanation) -> String {
             *set = set.adjusted().into_owned().into();
         }
     }
-    // Several sets are in force only during a change of the voters.
+    // Several sets are active only during a change of the voters.
     if sets.len() > 1 {
         for set in &sets {
             let voters = format!(
                 "quorum is needed among nodes {} ({} votes)",
-                join(set.seats().iter().map(|seat| seat.node), ", "),
+                join(set.voters().iter().map(|voter| voter.node), ", "),
                 set.expected()
             );
             rows.push(field("Voters", plain(voters)));
@@ -126,22 +126,22 @@ fn explanation_text(state: &NodeState, explanation: &Explanation) -> String {
     );
     text.gap();
     let mut rows = Vec::new();
-    let seats = || sets.iter().flat_map(|set| set.seats());
+    let voters = || sets.iter().flat_map(|set| set.voters());
     for number in state
         .nodes
         .keys()
         .copied()
-        .chain(seats().map(|seat| seat.node))
+        .chain(voters().map(|voter| voter.node))
         .collect::<BTreeSet<_>>()
     {
         let listed = state.nodes.get(&number).filter(|node| !node.is_removed);
-        let seated = seats()
-            .find(|seat| seat.node == number)
-            .map(|seat| seat.votes);
+        let registered = voters()
+            .find(|voter| voter.node == number)
+            .map(|voter| voter.votes);
         let votes = if sets.is_empty() {
             listed.map(|node| node.votes)
         } else {
-            seated
+            registered
         };
         let presence = match (state.is_member(number), listed.is_some()) {
             _ if quorum.without_vote.contains(&number) => {

@@ -10,8 +10,8 @@ use clap::Args;
 use corosync_client::admin::{self, NodeState, Quorum, QuorumOption};
 use serde::Serialize;
 use votes::{
-    Device, DiskId, KnownSets, Machine, Rules, Seat, Verdict, Version, VoteReport, VoterSet, Wish,
-    evaluate,
+    DesiredVotes, Device, DiskId, KnownSets, Machine, Rules, Verdict, Version, VoteReport, Voter,
+    VoterSet, evaluate,
 };
 
 use crate::Failure;
@@ -83,7 +83,7 @@ pub(crate) enum Assumption {
     /// Nodes that are not members have the same configuration as this one, and have kept their
     /// state directories.
     SameConfiguration,
-    /// The voter sets in force stay the same.
+    /// The active voter sets stay the same.
     Settled,
     /// A quorum device that votes continues to vote for the remaining nodes.
     DeviceStays,
@@ -171,17 +171,17 @@ pub(crate) fn find(state: &NodeState, name: &str) -> Result<u32, Failure> {
 /// Explains why there is quorum or not.
 pub(crate) fn explain(state: &NodeState) -> Result<Explanation, Failure> {
     let sets = voter_sets(state);
-    let seated = sets
+    let registered = sets
         .iter()
-        .flat_map(|set| set.seats())
-        .filter(|seat| seat.votes > 0)
-        .map(|seat| seat.node);
+        .flat_map(|set| set.voters())
+        .filter(|voter| voter.votes > 0)
+        .map(|voter| voter.node);
     let listed = state
         .nodes
         .iter()
         .filter(|(_, node)| node.votes > 0)
         .map(|(number, _)| *number);
-    let missing: BTreeSet<u32> = seated
+    let missing: BTreeSet<u32> = registered
         .chain(listed)
         .filter(|node| !state.is_member(*node))
         .collect();
@@ -275,7 +275,7 @@ pub(crate) fn what_if(state: &NodeState, change: &Change) -> Result<Outcome, Fai
     })
 }
 
-/// The voter sets in force, ascending.
+/// The active voter sets, ascending.
 pub(crate) fn voter_sets(state: &NodeState) -> Vec<Arc<VoterSet>> {
     let texts = state.quorum.iter().flat_map(|votes| &votes.voter_sets);
     texts
@@ -299,17 +299,17 @@ impl<'a> Polling<'a> {
             .into_iter()
             .partition(|set| set.version == Version::default());
         let decided = (files.is_empty() && !pending.is_empty()).then(|| pending.remove(0));
-        let seats = state.nodes.iter().map(|(&node, listed)| Seat {
+        let voters = state.nodes.iter().map(|(&node, listed)| Voter {
             node,
             votes: listed.votes.max(1),
-            holder: None,
+            machine: None,
         });
         let device = votes.device.clone().unwrap_or_default();
         let rules = Rules {
             device_votes: device.votes,
             ..Rules::default()
         };
-        let listed = VoterSet::new(seats.collect(), rules)
+        let listed = VoterSet::new(voters.collect(), rules)
             .map_err(|error| Failure::new(format_args!("invalid votes: {error}")))?;
         let file = files
             .into_iter()
@@ -346,7 +346,7 @@ impl<'a> Polling<'a> {
         let wait_for_all = self.votes.options.contains(&QuorumOption::WaitForAll);
         let has_vote = !self.votes.without_vote.contains(&node);
         let holder = if has_vote {
-            self.known.sets().find_map(|set| set.seat(node)?.holder)
+            self.known.sets().find_map(|set| set.voter(node)?.machine)
         } else {
             None
         };
@@ -358,7 +358,7 @@ impl<'a> Polling<'a> {
             }),
             has_new_key: false,
             known: self.known.clone(),
-            wish: Wish {
+            desired: DesiredVotes {
                 file: Arc::clone(&self.file),
                 wait_for_all: if wait_for_all {
                     votes::WaitForAll::Always
@@ -402,12 +402,12 @@ mod tests {
     /// A cluster of `nodes` nodes with one vote each; `members` are present. `rules`: as in a voter
     /// set.
     fn cluster(nodes: u32, members: &[u32], rules: &str, options: &[QuorumOption]) -> NodeState {
-        let seats: Vec<String> = (1..=nodes).map(|node| format!("{node}:1:{node}")).collect();
-        let voter_sets = vec![format!("version=0.1{rules} {}", seats.join(" "))];
+        let voters: Vec<String> = (1..=nodes).map(|node| format!("{node}:1:{node}")).collect();
+        let voter_sets = vec![format!("version=0.1{rules} {}", voters.join(" "))];
         NodeState {
             node: 1,
             view: View {
-                is_quorate: members.len() > seats.len() / 2,
+                is_quorate: members.len() > voters.len() / 2,
                 ring: None,
                 members: members.to_vec(),
             },

@@ -154,7 +154,7 @@ impl LeaseHolders {
         if mutant!(LostHolderUnlisted) {
             self.lost.clear();
         }
-        // Listed without time, these keep the assumptions of restarted members in force.
+        // Listed without time, these keep the assumptions of restarted members active.
         for &member in &self.lost {
             if !self.former.contains_key(&member) {
                 let remaining = Duration::ZERO;

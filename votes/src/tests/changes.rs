@@ -174,7 +174,7 @@ impl Cluster {
             .filter(|node| ids(options).contains(node))
         {
             let votes = self.nodes.get_mut(&node).expect("it runs");
-            let change = votes.wish(&file(options, node));
+            let change = votes.set_desired(&file(options, node));
             votes.reconfigure(file(options, node));
             self.deliver(node, &change).expect("it is taken");
         }
@@ -201,7 +201,10 @@ fn ids(options: &Options) -> Vec<u32> {
 /// The same options for these nodes.
 fn listing(nodes: &[u32], options: &Options) -> Options {
     Options {
-        nodes: nodes.iter().map(|&node| Voter { node, votes: 1 }).collect(),
+        nodes: nodes
+            .iter()
+            .map(|&node| ListedVotes { node, votes: 1 })
+            .collect(),
         ..options.clone()
     }
 }
@@ -399,7 +402,7 @@ fn the_device_is_no_witness() {
     assert!(cluster.reload(&options(1)), "the survivor keeps quorum");
     assert_eq!(
         (cluster.expected(), cluster.waiting()),
-        (3, Some(Obstacle::OthersCouldWin(vec![2])))
+        (3, Some(Obstacle::AbsentCouldHaveQuorum(vec![2])))
     );
     assert_eq!(cluster.send(&FORCE), Ok(true));
     assert_eq!((cluster.expected(), cluster.waiting()), (1, None));
@@ -466,7 +469,10 @@ fn the_replaced_one_of_a_pair_with_a_device_may_still_run() {
     let mut cluster = Cluster::of(&with_device());
     cluster.replace(2, &with_device());
     assert!(!cluster.ring(&[1, 2]) && cluster.ring_with_device(&[1, 2]));
-    assert_eq!(cluster.waiting(), Some(Obstacle::OthersCouldWin(vec![2])));
+    assert_eq!(
+        cluster.waiting(),
+        Some(Obstacle::AbsentCouldHaveQuorum(vec![2]))
+    );
     assert_eq!(cluster.send(&FORCE), Ok(true));
     assert!(cluster.ring_with_device(&[2]));
 }
@@ -780,14 +786,14 @@ fn a_voter_set_is_read_as_it_is_written() {
         "version=0.1 1:1 1:2".parse::<VoterSet>(),
         Err(VotesError::Twice(1))
     );
-    let with_seats = |count: usize| {
-        let seats: String = (1..=count)
+    let with_voters = |count: usize| {
+        let voters: String = (1..=count)
             .flat_map(|node| [" ".to_owned(), node.to_string(), ":1".to_owned()])
             .collect();
-        format!("version=0.1{seats}").parse::<VoterSet>().err()
+        format!("version=0.1{voters}").parse::<VoterSet>().err()
     };
     assert_eq!(
-        [with_seats(1_024), with_seats(1_025)],
+        [with_voters(1_024), with_voters(1_025)],
         [None, Some(VotesError::TooLarge)]
     );
 }
@@ -852,7 +858,7 @@ fn a_running_majority_outranks_all_changes_of_a_forced_node() {
             .known()
             .decided
             .as_ref()
-            .map(|set| set.seats().len()),
+            .map(|set| set.voters().len()),
         Some(3)
     );
 }
@@ -905,15 +911,15 @@ fn a_node_remembers_its_file_before_the_others_have_heard_of_it() {
         cluster.nodes.get_mut(&1).expect("it runs"),
         file(&options(4), 1),
     );
-    let _unsent = votes.wish(&larger);
+    let _unsent = votes.set_desired(&larger);
     votes.reconfigure(larger.clone());
     cluster
         .send(&Change::CancelWaitForAll)
         .expect("it is taken");
     let votes = &cluster.nodes[&1];
     assert_eq!(
-        (votes.vote_report().wish, votes.settings()),
-        (Wish::of(&larger), &larger)
+        (votes.vote_report().desired, votes.settings()),
+        (DesiredVotes::of(&larger), &larger)
     );
     assert_eq!(votes.expected_max(), 3);
 }
@@ -967,11 +973,11 @@ fn the_longest_voter_set_fits_its_limit() {
             .map(|index| u32::MAX - index)
             .take(VoterSet::VOTERS_MAX)
     };
-    let seats = nodes()
-        .map(|node| Seat {
+    let voters = nodes()
+        .map(|node| Voter {
             node,
             votes: 2_000_000,
-            holder: Some(Machine {
+            machine: Some(Machine {
                 disk: DiskId(u64::MAX),
                 address: u32::MAX,
             }),
@@ -981,7 +987,7 @@ fn the_longest_voter_set_fits_its_limit() {
         tie_breaker: Some(TieBreaker::List(nodes().collect())),
         ..Rules::default()
     };
-    let bytes = VoterSet::new(seats, rules)
+    let bytes = VoterSet::new(voters, rules)
         .and_then(|set| {
             set.with_adjustment(Adjustment {
                 votes: nodes().map(|node| (node, 1_000_000)).collect(),
@@ -1002,7 +1008,7 @@ fn exactly_half_of_the_votes_or_of_the_nodes_may_remove_the_others() {
     for (votes, staying) in [(&[3, 1, 1, 1][..], &[1][..]), (&[1, 1, 3, 3], &[1, 2])] {
         let nodes = (1..)
             .zip(votes)
-            .map(|(node, &votes)| Voter { node, votes })
+            .map(|(node, &votes)| ListedVotes { node, votes })
             .collect();
         let mut cluster = Cluster::of(&Options {
             nodes,

@@ -48,7 +48,7 @@ impl CommonSettings {
                 values.insert(name, SettingValue::Address(address));
             }
         }
-        for voter in settings.quorum.iter().flat_map(|it| it.voter_set.seats()) {
+        for voter in settings.quorum.iter().flat_map(|it| it.voter_set.voters()) {
             let name = format!("quorum.node.{}.votes", voter.node);
             values.insert(name, SettingValue::Number(voter.votes.into()));
         }

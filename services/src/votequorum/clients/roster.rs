@@ -104,14 +104,14 @@ impl Roster {
         // With ffsplit, corosync-qdevice exits unless each listed node and the device have one
         // vote. So a node or device whose votes do not count at the moment is reported with those
         // of the file.
-        let seat = voter_set.seat(nodeid).or(settings.voter_set.seat(nodeid));
-        let listed = seat
-            .or(vote_report.wish.file.seat(nodeid))
-            .map_or(0, |seat| seat.votes);
+        let voter = voter_set.voter(nodeid).or(settings.voter_set.voter(nodeid));
+        let listed = voter
+            .or(vote_report.desired.file.voter(nodeid))
+            .map_or(0, |voter| voter.votes);
         let counted = node.counted_set();
         let adjusted = counted
-            .seat(nodeid)
-            .map(|seat| seat.votes)
+            .voter(nodeid)
+            .map(|voter| voter.votes)
             .filter(|votes| *votes > 0);
         let votes = adjusted.or(vote_report.given_votes).unwrap_or(listed);
         let listed_device_votes = settings

@@ -84,7 +84,7 @@ impl Situation<'_> {
 const TIE_DELAY: Duration = Duration::from_millis(250);
 
 impl Arbitration {
-    /// Chooses the arbiters of the oldest voter set in force that has a device, or else those of
+    /// Chooses the arbiters of the oldest active voter set that has a device, or else those of
     /// the file. `None`: there are none, or this node does not know their addresses.
     pub(super) fn select(
         before: Option<Self>,
@@ -258,7 +258,7 @@ impl Arbitration {
     }
 
     fn wins(&self, votes: &VoteState, side: &Side) -> bool {
-        of_side(votes, side).wins_with(self.arbiters.id())
+        of_side(votes, side).has_quorum_with(self.arbiters.id())
     }
 }
 
@@ -274,8 +274,8 @@ fn is_preferred(ring: &Situation<'_>, side: &Side, preferred: Option<NodeId>) ->
     let votes = |node: u32| {
         ring.node
             .counted_set()
-            .seat(node)
-            .map_or(0, |seat| seat.votes)
+            .voter(node)
+            .map_or(0, |voter| voter.votes)
     };
     let own: u32 = side.iter().map(|node| votes(node.get())).sum();
     let all: u32 = ring.view.iter().copied().map(votes).sum();

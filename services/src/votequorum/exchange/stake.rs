@@ -35,7 +35,7 @@ pub(super) fn of(node: &NodeVotes) -> Stake {
         expected + 1
     };
     Stake {
-        votes: halves(voter_set.seat(own.node).map_or(0, |seat| seat.votes))
+        votes: halves(voter_set.voter(own.node).map_or(0, |voter| voter.votes))
             .saturating_add(decides.into()),
         device: halves(device),
         needed: fit(needed.div_ceil(scale)),

@@ -1,4 +1,4 @@
-//! Tells administrators why the votes of this node's file are not in force.
+//! Tells administrators why the votes of this node's file are not active.
 
 use api::NodeEvent;
 use protocol::Instant;
@@ -39,7 +39,7 @@ impl WaitReport {
             *self = Self::default();
             return None;
         };
-        let text = votes::advice::explain(state, &obstacle);
+        let text = votes::explain::with_remedy(state, &obstacle);
         if self.text.as_ref() != Some(&text) {
             *self = Self {
                 text: Some(text),
@@ -84,7 +84,7 @@ impl WaitReport {
 
 #[cfg(test)]
 mod tests {
-    use votes::{Change, DiskId, Force, Machine, Options, VoteHistory, Voter};
+    use votes::{Change, DiskId, Force, ListedVotes, Machine, Options, VoteHistory};
 
     use super::*;
 
@@ -93,7 +93,9 @@ mod tests {
         let file = |count| {
             let options = Options {
                 node: 1,
-                nodes: (1..=count).map(|node| Voter { node, votes: 1 }).collect(),
+                nodes: (1..=count)
+                    .map(|node| ListedVotes { node, votes: 1 })
+                    .collect(),
                 ..Options::default()
             };
             options.check().expect("options that fit").0
@@ -106,7 +108,7 @@ mod tests {
         node.assemble(vec![node.vote_report()]);
         let force = Change::Force(Force::Temporary);
         node.apply(1, &force).expect("it is taken");
-        for change in [node.wish(&file(2)), Change::Reloaded] {
+        for change in [node.set_desired(&file(2)), Change::Reloaded] {
             node.apply(1, &change).expect("it is taken");
         }
         assert!(node.is_reloading());

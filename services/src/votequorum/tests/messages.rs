@@ -46,8 +46,8 @@ fn a_device_with_more_votes_than_can_be_counted_breaks_no_other_node() {
     let mut cluster = Cluster::of(options(3));
     let ring = cluster.nodes[&1].ring.expect("it is in one");
     let text = b"version=0.0 expected=3 device=4294967295 1:1 2:1 3:1";
-    let wish = (0_u8, 1_u8, &text[..], false, None::<u32>);
-    let message = crate::node::codec::encode(3, &(wish, ring));
+    let desired = (0_u8, 1_u8, &text[..], false, None::<u32>);
+    let message = crate::node::codec::encode(3, &(desired, ring));
     let (now, sender) = (cluster.now, cluster.nodes[&2].member.node);
     let host = cluster.host(1);
     let delivery = Delivery {

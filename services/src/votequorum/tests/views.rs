@@ -625,7 +625,7 @@ fn a_node_that_starts_does_not_make_a_majority_wait_that_had_quorum_last() {
 fn nodes_with_many_votes_do_not_seem_to_have_quorum_alone() {
     // Otherwise a poor link between the only two nodes would end their ring.
     for votes in [1, 16_383, 40_000, 1_000_000] {
-        let nodes = [1, 2].map(|node| Voter { node, votes }).into();
+        let nodes = [1, 2].map(|node| ListedVotes { node, votes }).into();
         let mut cluster = Cluster::of(Options {
             nodes,
             ..options(2)

@@ -9,7 +9,7 @@ use std::{
 
 use protocol::{BootId, Instant, Member, NodeId, ring::Visits};
 use votes::{
-    DiskId, NodeVotes, Options, VoteHistory, VoteReport, Voter,
+    DiskId, ListedVotes, NodeVotes, Options, VoteHistory, VoteReport,
     lease::{
         self, LeaseBridge, LeaseHolder, LeaseHolders, MemberReport, QuorumLease, ReceivedReport,
         Renewer, RingWatch,
@@ -302,7 +302,7 @@ fn id(index: usize) -> NodeId {
 static VOTES: LazyLock<[VoteReport; NODES]> = LazyLock::new(|| {
     let ids = std::array::from_fn(|index| id(index).get());
     ids.map(|node| {
-        let nodes = ids.map(|node| Voter { node, votes: 1 }).to_vec();
+        let nodes = ids.map(|node| ListedVotes { node, votes: 1 }).to_vec();
         let options = Options {
             node,
             nodes,

@@ -182,7 +182,7 @@ pub(crate) fn a_member_without_a_grant_of_its_own_has_no_quorum() {
 pub(crate) fn only_the_arbiters_of_the_voter_set_count() {
     let options = votes::Options {
         node: 1,
-        nodes: vec![votes::Voter { node: 1, votes: 1 }],
+        nodes: vec![votes::ListedVotes { node: 1, votes: 1 }],
         ..Default::default()
     };
     let (settings, _) = options.check().expect("valid options");

@@ -47,7 +47,7 @@ impl Disk {
         history
     }
 
-    /// The voter sets that may be in force, as far as this disk knows.
+    /// The voter sets that may be active, as far as this disk knows.
     pub fn voter_sets(&self) -> impl Iterator<Item = &VoterSet> {
         self.votes
             .iter()

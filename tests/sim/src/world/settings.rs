@@ -9,7 +9,7 @@ use protocol::{
     ring::RingSettings,
 };
 use services::executive::{Accounts, ArbiterList, ExecutiveSettings};
-use votes::Voter;
+use votes::ListedVotes;
 
 use super::{Options, arbiters::listed};
 use crate::node::Identity;
@@ -179,7 +179,7 @@ pub fn settings(options: &Options, nodes: &[&Identity], index: usize) -> Executi
             .zip(votes)
             .filter(|(node, _)| node.expected || node.id == own.id);
         let nodes = voters
-            .map(|(node, votes)| Voter {
+            .map(|(node, votes)| ListedVotes {
                 node: node.id.get(),
                 votes,
             })

@@ -4,7 +4,7 @@ use super::*;
 
 fn advice(cluster: &Cluster) -> String {
     let obstacle = cluster.nodes[&cluster.ring[0]].waiting().expect("it waits");
-    advice::explain(cluster.state(), &obstacle)
+    explain::with_remedy(cluster.state(), &obstacle)
 }
 
 #[test]

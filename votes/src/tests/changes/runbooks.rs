@@ -81,7 +81,10 @@ fn a_force_that_has_ended_outranks_no_later_change() {
         assert_eq!(cluster.send(&Change::Votes { node: 3, votes: 5 }), Ok(true));
         cluster.start(&[2], &options(3));
         assert!(cluster.ring(&[3]) && !cluster.ring(&[1, 2]));
-        assert_eq!(cluster.state().verdict().reason, Reason::AbsentMayWin);
+        assert_eq!(
+            cluster.state().verdict().reason,
+            Reason::AbsentMayHaveQuorum
+        );
     }
 }
 
@@ -102,7 +105,7 @@ fn permanent_force_lasts_until_it_is_undone() {
 fn permanent_force_lasts_until_the_removal_of_the_absent_nodes_is_decided() {
     let mut cluster = forced_alone(&options(2));
     assert_eq!(cluster.send(&FORCE), Ok(true));
-    let removal = Change::Wish(Wish::of(&settings(&options(1))));
+    let removal = Change::Desired(DesiredVotes::of(&settings(&options(1))));
     cluster.deliver(1, &removal).expect("it is taken");
     cluster.write(1);
     cluster.start(&[1], &options(1));
@@ -211,7 +214,7 @@ fn the_advised_expected_votes_end_each_wait() {
     ] {
         cluster.start(&[1, 2], &file);
         cluster.ring_with_device(&[1, 2]);
-        let advice = advice::explain(cluster.state(), &cluster.waiting().expect("it waits"));
+        let advice = explain::with_remedy(cluster.state(), &cluster.waiting().expect("it waits"));
         assert!(advice.ends_with(&format!("-e {expected}`")), "{advice}");
         assert_eq!(cluster.send(&Change::Expected(expected)), Ok(true));
         assert_eq!(cluster.waiting(), None);
@@ -309,7 +312,7 @@ fn a_new_state_directory_counts_only_beside_witnesses_and_at_the_old_address() {
 }
 
 #[test]
-fn a_seat_follows_its_machine_to_another_id() {
+fn a_voter_follows_its_machine_to_another_id() {
     let mut cluster = Cluster::of(&options(3));
     cluster.renumber(&[(1, 1), (2, 3), (3, 4)], &options(4));
     assert!(!cluster.ring(&[1, 2]) && cluster.ring(&[1, 2, 3, 4]));
@@ -340,12 +343,12 @@ fn two_node_ends_with_the_reload_that_takes_it_out() {
 }
 
 #[test]
-fn a_reload_is_on_its_way_until_its_wish_is_delivered() {
+fn a_reload_is_on_its_way_until_its_desired_is_delivered() {
     let mut cluster = Cluster::of(&options(1));
     let node = cluster.nodes.get_mut(&1).expect("it runs");
-    let wish = node.wish(&settings(&options(3)));
+    let desired = node.set_desired(&settings(&options(3)));
     assert!(node.is_reloading());
-    node.apply(1, &wish).expect("it is taken");
+    node.apply(1, &desired).expect("it is taken");
     assert!(!node.is_reloading());
     assert_eq!(node.waiting(), Some(Obstacle::NotJoined(vec![2, 3])));
 }
@@ -429,7 +432,7 @@ fn a_node_that_qdevice_does_not_vote_for_is_told_the_way_out() {
     cluster.ring(&[1]);
     for casts in [true, false] {
         assert_eq!(cluster.send(&Change::Device(device(casts))), Ok(casts));
-        let advice = crate::advice::lost_tie(cluster.state());
+        let advice = crate::explain::lost_tie(cluster.state());
         assert_eq!(advice.is_some_and(|it| it.contains("-e 1")), !casts);
     }
 }
@@ -476,7 +479,7 @@ fn only_a_file_that_was_read_has_to_be_restored() {
     cluster.ring(&[1, 2]);
     let obstacle = cluster.state().obstacle(&settings(&heavy(3)));
     let obstacle = obstacle.expect("it would cost quorum");
-    assert!(!advice::explain(cluster.state(), &obstacle).contains("restore"));
+    assert!(!explain::with_remedy(cluster.state(), &obstacle).contains("restore"));
     cluster.reload(&heavy(3));
-    assert!(advice::explain(cluster.state(), &obstacle).contains("restore"));
+    assert!(explain::with_remedy(cluster.state(), &obstacle).contains("restore"));
 }

@@ -1,7 +1,7 @@
 //! Nodes that a reload takes from the list while they run.
 
 use services::executive::{CheckSubject, FileRequest};
-use votes::{Options, VoteHistory, Voter};
+use votes::{ListedVotes, Options, VoteHistory};
 
 use super::*;
 
@@ -9,7 +9,9 @@ const ADMIN: ClientId = ClientId(50);
 
 /// Settings of a node whose file lists nodes `first` to 5, with a vote for each.
 fn voting(node: u32, first: u32) -> ExecutiveSettings {
-    let voters = (first..=5).map(|node| Voter { node, votes: 1 }).collect();
+    let voters = (first..=5)
+        .map(|node| ListedVotes { node, votes: 1 })
+        .collect();
     let (quorum, _) = Options {
         node,
         nodes: voters,

@@ -604,8 +604,8 @@ impl Administrator {
         self.running(machine)
             .is_some_and(|file| file.votes[machine] != Some(0))
             && sets.all(|set| {
-                set.seat(files::nodeid(machine))
-                    .is_none_or(|seat| seat.votes > 0)
+                set.voter(files::nodeid(machine))
+                    .is_none_or(|voter| voter.votes > 0)
             })
     }
 

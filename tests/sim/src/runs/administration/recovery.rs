@@ -323,7 +323,7 @@ impl Administrator {
     /// The machines in the voter sets on a machine's disk.
     pub(super) fn voters(&self, machine: usize) -> Vec<usize> {
         let sets = self.world.nodes()[machine].disk.voter_sets();
-        sets.flat_map(|set| set.seats())
+        sets.flat_map(|set| set.voters())
             .map(|voter| voter.node as usize - 1)
             .collect()
     }
@@ -340,7 +340,7 @@ impl Administrator {
 
 fn are_half_of(set: &VoterSet, machines: &[usize]) -> bool {
     let voters = set
-        .seats()
+        .voters()
         .iter()
         .filter(|voter| machines.contains(&(voter.node as usize - 1)));
     2 * voters.map(|voter| voter.votes).sum::<u32>() >= set.expected()

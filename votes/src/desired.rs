@@ -6,13 +6,13 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Adjustment, KnownSets, Rules, Seat, Settings, Tally, VoteReport, VoterSet, VotesError,
+    Adjustment, KnownSets, Rules, Settings, Tally, VoteReport, Voter, VoterSet, VotesError,
     WaitForAll,
 };
 
 /// What a node's configuration file asks for.
 #[derive(Clone, Debug, Eq, Hash, PartialEq, Deserialize, Serialize)]
-pub struct Wish {
+pub struct DesiredVotes {
     /// The voter set of the file.
     pub file: Arc<VoterSet>,
     /// When the node waits for all nodes.
@@ -22,7 +22,7 @@ pub struct Wish {
     pub downscale_floor: Option<u32>,
 }
 
-impl Wish {
+impl DesiredVotes {
     /// The wish of a node with these settings.
     pub fn of(settings: &Settings) -> Self {
         let Settings {
@@ -38,7 +38,7 @@ impl Wish {
     }
 
     /// Whether a node that starts waits for all. A file without `two_node` does not ask for that by
-    /// default. But while `two_node` is in force, nothing else keeps the node from having quorum
+    /// default. But while `two_node` is active, nothing else keeps the node from having quorum
     /// beside the other one.
     pub(crate) fn waits_for_all(&self, known: &KnownSets) -> bool {
         let is_pair = known
@@ -51,7 +51,8 @@ impl Wish {
 
 /// The file with which a new cluster begins: the one that most members have.
 pub(crate) fn commonest_file(members: &[VoteReport]) -> Option<&Arc<VoterSet>> {
-    let mut files: Vec<&Arc<VoterSet>> = members.iter().map(|member| &member.wish.file).collect();
+    let mut files: Vec<&Arc<VoterSet>> =
+        members.iter().map(|member| &member.desired.file).collect();
     files.sort_unstable();
     let commonest = files
         .chunk_by(|one, next| one == next)
@@ -65,13 +66,13 @@ pub(crate) fn agreed_file<'a>(tally: &Tally<'a>, latest: &VoterSet) -> Option<&'
     tally
         .members()
         .iter()
-        .map(|member| &member.wish.file)
+        .map(|member| &member.desired.file)
         .find(|file| {
             let mut listed = tally
                 .members()
                 .iter()
-                .filter(|member| file.seat(member.node).is_some());
-            listed.all(|member| member.wish.file == **file) && !overrules(tally, latest, file)
+                .filter(|member| file.voter(member.node).is_some());
+            listed.all(|member| member.desired.file == **file) && !overrules(tally, latest, file)
         })
         .map(Arc::as_ref)
 }
@@ -80,15 +81,15 @@ pub(crate) fn agreed_file<'a>(tally: &Tally<'a>, latest: &VoterSet) -> Option<&'
 /// voters, by votes and by number. One stray file must not do that.
 pub(crate) fn overrules(tally: &Tally<'_>, latest: &VoterSet, file: &VoterSet) -> bool {
     let latest = latest.adjusted();
-    let is_present = |seat: &&Seat| tally.member(seat.node).is_some();
+    let is_present = |voter: &&Voter| tally.member(voter.node).is_some();
     let voters = latest
-        .seats()
+        .voters()
         .iter()
-        .filter(|seat| seat.votes > 0 || is_present(seat));
-    let present = latest.seats().iter().filter(is_present);
-    let (staying, removed): (Vec<&Seat>, Vec<_>) =
-        present.partition(|seat| file.seat(seat.node).is_some());
-    let votes: u32 = staying.iter().map(|seat| seat.votes).sum();
+        .filter(|voter| voter.votes > 0 || is_present(voter));
+    let present = latest.voters().iter().filter(is_present);
+    let (staying, removed): (Vec<&Voter>, Vec<_>) =
+        present.partition(|voter| file.voter(voter.node).is_some());
+    let votes: u32 = staying.iter().map(|voter| voter.votes).sum();
     !removed.is_empty() && 2 * votes < latest.total() && 2 * staying.len() < voters.count()
 }
 
@@ -99,31 +100,31 @@ pub(crate) fn of_file(
     latest: &VoterSet,
     file: &VoterSet,
 ) -> Result<VoterSet, VotesError> {
-    let seat = |listed: &Seat| {
+    let voter = |listed: &Voter| {
         let is_staying = tally
             .member(listed.node)
             .is_some_and(|member| !member.leaving);
         latest
-            .seat(listed.node)
-            .map(|seat| Seat {
-                holder: seat.holder,
+            .voter(listed.node)
+            .map(|voter| Voter {
+                machine: voter.machine,
                 ..*listed
             })
             .or(is_staying.then_some(*listed))
     };
-    let seats: Vec<Seat> = file.seats().iter().filter_map(seat).collect();
-    let has_same_nodes = seats
+    let voters: Vec<Voter> = file.voters().iter().filter_map(voter).collect();
+    let has_same_nodes = voters
         .iter()
-        .map(|seat| seat.node)
-        .eq(latest.seats().iter().map(|seat| seat.node));
+        .map(|voter| voter.node)
+        .eq(latest.voters().iter().map(|voter| voter.node));
 
     let mut rules = file.rules().clone();
-    if seats.len() < file.seats().len() {
+    if voters.len() < file.voters().len() {
         // The device's votes must not outweigh those of the nodes that have arrived.
         rules.device_votes = rules.device_votes.min(
-            seats
+            voters
                 .iter()
-                .map(|seat| seat.votes)
+                .map(|voter| voter.votes)
                 .sum::<u32>()
                 .saturating_sub(1),
         );
@@ -131,7 +132,7 @@ pub(crate) fn of_file(
     // Arbiters have no vote in a file with three nodes, but a pair needs them until the third one
     // arrives.
     if has_same_nodes
-        && seats.len() < file.seats().len()
+        && voters.len() < file.voters().len()
         && rules.device_votes == 0
         && latest.rules().arbiters != 0
     {
@@ -144,7 +145,7 @@ pub(crate) fn of_file(
             .iter()
             .any(|member| member.device.master_wins);
     rules.master_wins = is_asked_for && rules.device_votes > 0 && rules.arbiters == 0;
-    seated(tally, seats, rules)
+    registered(tally, voters, rules)
 }
 
 /// The latest voter set, with seats for the members that all voters list. This is the wish if no
@@ -153,20 +154,20 @@ pub(crate) fn unchanged(tally: &Tally<'_>, latest: &VoterSet) -> Result<VoterSet
     let (voters, others): (Vec<&VoteReport>, Vec<_>) = tally
         .members()
         .iter()
-        .partition(|member| latest.seat(member.node).is_some());
+        .partition(|member| latest.voter(member.node).is_some());
     let listed = |member: &&VoteReport| {
         voters
             .iter()
-            .map(|voter| voter.wish.file.seat(member.node).copied())
+            .map(|voter| voter.desired.file.voter(member.node).copied())
             .min()?
     };
     let new = others
         .iter()
         .filter(|member| !member.leaving)
         .filter_map(listed);
-    seated(
+    registered(
         tally,
-        latest.seats().iter().copied().chain(new).collect(),
+        latest.voters().iter().copied().chain(new).collect(),
         latest.rules().clone(),
     )
 }
@@ -179,37 +180,41 @@ pub(crate) fn with_all_members(
     let new = tally
         .members()
         .iter()
-        .filter(|member| latest.seat(member.node).is_none());
-    let new = new.filter_map(|member| member.wish.file.seat(member.node));
-    let seats = latest.seats().iter().chain(new).copied().collect();
-    seated(tally, seats, latest.rules().clone())
+        .filter(|member| latest.voter(member.node).is_none());
+    let new = new.filter_map(|member| member.desired.file.voter(member.node));
+    let voters = latest.voters().iter().chain(new).copied().collect();
+    registered(tally, voters, latest.rules().clone())
 }
 
 /// Gives the seats to the machines that have their node ids now.
-fn seated(tally: &Tally<'_>, mut seats: Vec<Seat>, rules: Rules) -> Result<VoterSet, VotesError> {
-    seats.retain_mut(|seat| {
-        if let Some(member) = tally.member(seat.node) {
-            seat.holder = Some(member.machine);
+fn registered(
+    tally: &Tally<'_>,
+    mut voters: Vec<Voter>,
+    rules: Rules,
+) -> Result<VoterSet, VotesError> {
+    voters.retain_mut(|voter| {
+        if let Some(member) = tally.member(voter.node) {
+            voter.machine = Some(member.machine);
             return true;
         }
         // The holder has another id now, perhaps after a reinstall. A machine that has taken this
         // one joins as a new node.
-        let address = seat.holder.map(|holder| holder.address);
+        let address = voter.machine.map(|holder| holder.address);
         !tally
             .members()
             .iter()
             .any(|member| address == Some(member.machine.address))
     });
-    VoterSet::new(seats, rules)
+    VoterSet::new(voters, rules)
 }
 
 /// For an [`Adjustment`] that expects only the members.
 pub(crate) fn no_votes_for_absent(tally: &Tally<'_>, set: &VoterSet) -> BTreeMap<u32, u32> {
     let absent = set
-        .seats()
+        .voters()
         .iter()
-        .filter(|seat| tally.member(seat.node).is_none());
-    absent.map(|seat| (seat.node, 0)).collect()
+        .filter(|voter| tally.member(voter.node).is_none());
+    absent.map(|voter| (voter.node, 0)).collect()
 }
 
 /// The voter set `listed`, with what is left of an adjustment in this ring.
@@ -234,17 +239,17 @@ pub(crate) fn adjusted(
         };
     }
     let mut votes: BTreeMap<u32, u32> = BTreeMap::new();
-    for seat in listed.seats() {
+    for voter in listed.voters() {
         votes.insert(
-            seat.node,
-            *adjustment.votes.get(&seat.node).unwrap_or(&seat.votes),
+            voter.node,
+            *adjustment.votes.get(&voter.node).unwrap_or(&voter.votes),
         );
     }
     for member in tally.members().iter().filter(|member| member.leaving) {
         let others = votes.iter().filter(|(node, _)| **node != member.node);
         let left: u64 = others.map(|(_, votes)| u64::from(*votes)).sum();
         if member
-            .wish
+            .desired
             .downscale_floor
             .is_some_and(|floor| left >= floor.into())
         {

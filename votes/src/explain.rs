@@ -7,14 +7,14 @@ use crate::{Obstacle, Reason, VoteReport, VoteState, obstacle::list};
 const RESTORE: &str = "; or restore the file and reload";
 
 /// The obstacle and the way out, in one line.
-pub fn explain(state: &VoteState, obstacle: &Obstacle) -> String {
+pub fn with_remedy(state: &VoteState, obstacle: &Obstacle) -> String {
     let mut text = obstacle.to_string();
     if !obstacle.yields_to_force() {
         return text;
     }
     let tally = state.tally();
     let has_device = tally.sets().iter().any(|set| set.rules().device_votes > 0);
-    if has_device && matches!(obstacle, Obstacle::OthersCouldWin(_)) {
+    if has_device && matches!(obstacle, Obstacle::AbsentCouldHaveQuorum(_)) {
         text += " and the quorum device";
     }
     let without_vote = tally.without_vote();
