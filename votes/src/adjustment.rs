@@ -1,9 +1,9 @@
 //! Votes that were set at run time: by an operator, by last man standing or by downscaling.
 //!
 //! corosync keeps such votes in memory, and administrators rely on a restart to end them. Here they
-//! are part of a voter set, so that the rule covers them. But only a ring that
-//! [remembers](crate::KnownSets::is_remembered) them gets quorum from them. To any other ring, they
-//! only tell whether the absent nodes could still have quorum.
+//! are part of a voter set, so that the rule covers them. A ring that no longer
+//! [remembers](crate::KnownSets::is_remembered) them asks for the listed votes again. Force ends at
+//! once then.
 
 use std::{collections::BTreeMap, fmt, num::ParseIntError, str::FromStr};
 

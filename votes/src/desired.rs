@@ -1,87 +1,54 @@
-//! Wishes: which voter set the members would like to have. Nothing here can cause split brain,
-//! because [`VoteState`](crate::VoteState) applies the same rule to every wish.
+//! The desired voter set: what the members' files and their adjustments ask for.
+//!
+//! Nothing here can cause split brain, because it changes nothing. Each result goes through
+//! [`Reconfiguration`](crate::reconfig::Reconfiguration).
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use serde::{Deserialize, Serialize};
-
 use crate::{
-    Adjustment, KnownSets, Rules, Settings, Tally, VoteReport, Voter, VoterSet, VotesError,
-    WaitForAll,
+    Adjustment, Obstacle, Rules, Tally, VoteReport, Voter, VoterSet, VotesError,
+    partition::Partition,
 };
 
-/// What a node's configuration file asks for.
-#[derive(Clone, Debug, Eq, Hash, PartialEq, Deserialize, Serialize)]
-pub struct DesiredVotes {
-    /// The voter set of the file.
-    pub file: Arc<VoterSet>,
-    /// When the node waits for all nodes.
-    pub wait_for_all: WaitForAll,
-    /// With downscaling, the node gives up its votes when it leaves, unless fewer votes than these
-    /// would be expected then.
-    pub downscale_floor: Option<u32>,
+/// The voter set that the members would ask for if all of them had `file`.
+pub(crate) fn with_file(tally: &Tally<'_>, file: &VoterSet) -> Result<VoterSet, Obstacle> {
+    let latest = tally.latest().ok_or(Obstacle::NoQuorum)?;
+    if overrules(&tally.members, latest, file) {
+        return Err(Obstacle::TooFewStay);
+    }
+    keep_adjustment(tally, of_file(&tally.members, latest, file)?)
 }
 
-impl DesiredVotes {
-    /// The wish of a node with these settings.
-    pub fn of(settings: &Settings) -> Self {
-        let Settings {
-            wait_for_all,
-            downscale_floor,
-            ..
-        } = *settings;
-        Self {
-            file: Arc::clone(&settings.voter_set),
-            wait_for_all,
-            downscale_floor,
-        }
-    }
-
-    /// Whether a node that starts waits for all. A file without `two_node` does not ask for that by
-    /// default. But while `two_node` is active, nothing else keeps the node from having quorum
-    /// beside the other one.
-    pub(crate) fn waits_for_all(&self, known: &KnownSets) -> bool {
-        let is_pair = known
-            .decided
-            .as_ref()
-            .is_some_and(|set| set.rules().two_node);
-        self.wait_for_all == WaitForAll::Always || is_pair && !self.file.rules().two_node
-    }
+/// The one that they ask for if their files differ, or cannot take effect.
+pub(crate) fn without_file(tally: &Tally<'_>) -> Result<VoterSet, Obstacle> {
+    let latest = tally.latest().ok_or(Obstacle::NoQuorum)?;
+    keep_adjustment(tally, unchanged(&tally.members, latest)?)
 }
 
-/// The file with which a new cluster begins: the one that most members have.
-pub(crate) fn commonest_file(members: &[VoteReport]) -> Option<&Arc<VoterSet>> {
-    let mut files: Vec<&Arc<VoterSet>> =
-        members.iter().map(|member| &member.desired.file).collect();
-    files.sort_unstable();
-    let commonest = files
-        .chunk_by(|one, next| one == next)
-        .max_by_key(|same| same.len())?;
-    Some(commonest[0])
+fn keep_adjustment(tally: &Tally<'_>, listed: VoterSet) -> Result<VoterSet, Obstacle> {
+    let adjustment = tally.known.adjustment().cloned().unwrap_or_default();
+    Ok(adjusted(&tally.members, listed, adjustment)?)
 }
 
 /// The file that the members agree on: all members that it lists have it. The others are being
 /// removed, and tools often leave their files as they are.
-pub(crate) fn agreed_file<'a>(tally: &Tally<'a>, latest: &VoterSet) -> Option<&'a VoterSet> {
-    tally
-        .members()
-        .iter()
-        .map(|member| &member.desired.file)
+pub(crate) fn agreed_file<'a>(members: &Partition<'a>, latest: &VoterSet) -> Option<&'a VoterSet> {
+    members
+        .files()
         .find(|file| {
-            let mut listed = tally
-                .members()
+            let mut listed = members
                 .iter()
                 .filter(|member| file.voter(member.node).is_some());
-            listed.all(|member| member.desired.file == **file) && !overrules(tally, latest, file)
+            listed.all(|member| member.desired.file == **file) && !overrules(members, latest, file)
         })
         .map(Arc::as_ref)
 }
 
-/// Whether `file` takes seats from members, although those that stay are less than half of all
+/// Whether `file` removes members, although those that stay are less than half of all
 /// voters, by votes and by number. One stray file must not do that.
-pub(crate) fn overrules(tally: &Tally<'_>, latest: &VoterSet, file: &VoterSet) -> bool {
+fn overrules(members: &Partition<'_>, latest: &VoterSet, file: &VoterSet) -> bool {
     let latest = latest.adjusted();
-    let is_present = |voter: &&Voter| tally.member(voter.node).is_some();
+    let is_present = |voter: &&Voter| members.contains(voter.node);
     let voters = latest
         .voters()
         .iter()
@@ -93,16 +60,16 @@ pub(crate) fn overrules(tally: &Tally<'_>, latest: &VoterSet, file: &VoterSet) -
     !removed.is_empty() && 2 * votes < latest.total() && 2 * staying.len() < voters.count()
 }
 
-/// The voter set that follows from `file`. A node gets a seat when it is a member, so that a node
+/// The voter set that follows from `file`. A node becomes a voter when it is a member, so that a node
 /// that never arrives costs nothing.
 pub(crate) fn of_file(
-    tally: &Tally<'_>,
+    members: &Partition<'_>,
     latest: &VoterSet,
     file: &VoterSet,
 ) -> Result<VoterSet, VotesError> {
     let voter = |listed: &Voter| {
-        let is_staying = tally
-            .member(listed.node)
+        let is_staying = members
+            .get(listed.node)
             .is_some_and(|member| !member.leaving);
         latest
             .voter(listed.node)
@@ -139,20 +106,17 @@ pub(crate) fn of_file(
         rules.device_votes = latest.rules().device_votes;
         rules.arbiters = latest.rules().arbiters;
     }
-    let is_asked_for = rules.master_wins
-        || tally
-            .members()
-            .iter()
-            .any(|member| member.device.master_wins);
+    let is_asked_for = rules.master_wins || members.iter().any(|member| member.device.master_wins);
     rules.master_wins = is_asked_for && rules.device_votes > 0 && rules.arbiters == 0;
-    registered(tally, voters, rules)
+    with_machines(members, voters, rules)
 }
 
-/// The latest voter set, with seats for the members that all voters list. This is the wish if no
-/// file is agreed or can apply.
-pub(crate) fn unchanged(tally: &Tally<'_>, latest: &VoterSet) -> Result<VoterSet, VotesError> {
-    let (voters, others): (Vec<&VoteReport>, Vec<_>) = tally
-        .members()
+/// The latest voter set, with the members that all voters list.
+pub(crate) fn unchanged(
+    members: &Partition<'_>,
+    latest: &VoterSet,
+) -> Result<VoterSet, VotesError> {
+    let (voters, others): (Vec<&VoteReport>, Vec<_>) = members
         .iter()
         .partition(|member| latest.voter(member.node).is_some());
     let listed = |member: &&VoteReport| {
@@ -165,43 +129,41 @@ pub(crate) fn unchanged(tally: &Tally<'_>, latest: &VoterSet) -> Result<VoterSet
         .iter()
         .filter(|member| !member.leaving)
         .filter_map(listed);
-    registered(
-        tally,
+    with_machines(
+        members,
         latest.voters().iter().copied().chain(new).collect(),
         latest.rules().clone(),
     )
 }
 
-/// The latest voter set, with a seat for each member that its own file lists.
+/// The latest voter set, with each member that its own file lists.
 pub(crate) fn with_all_members(
-    tally: &Tally<'_>,
+    members: &Partition<'_>,
     latest: &VoterSet,
 ) -> Result<VoterSet, VotesError> {
-    let new = tally
-        .members()
+    let new = members
         .iter()
         .filter(|member| latest.voter(member.node).is_none());
     let new = new.filter_map(|member| member.desired.file.voter(member.node));
     let voters = latest.voters().iter().chain(new).copied().collect();
-    registered(tally, voters, latest.rules().clone())
+    with_machines(members, voters, latest.rules().clone())
 }
 
-/// Gives the seats to the machines that have their node ids now.
-fn registered(
-    tally: &Tally<'_>,
+/// Assigns the voters to the machines that have their node ids now.
+fn with_machines(
+    members: &Partition<'_>,
     mut voters: Vec<Voter>,
     rules: Rules,
 ) -> Result<VoterSet, VotesError> {
     voters.retain_mut(|voter| {
-        if let Some(member) = tally.member(voter.node) {
+        if let Some(member) = members.get(voter.node) {
             voter.machine = Some(member.machine);
             return true;
         }
-        // The holder has another id now, perhaps after a reinstall. A machine that has taken this
+        // Its machine has another id now, perhaps after a reinstall. A machine that has taken this
         // one joins as a new node.
-        let address = voter.machine.map(|holder| holder.address);
-        !tally
-            .members()
+        let address = voter.machine.map(|machine| machine.address);
+        !members
             .iter()
             .any(|member| address == Some(member.machine.address))
     });
@@ -209,30 +171,30 @@ fn registered(
 }
 
 /// For an [`Adjustment`] that expects only the members.
-pub(crate) fn no_votes_for_absent(tally: &Tally<'_>, set: &VoterSet) -> BTreeMap<u32, u32> {
+pub(crate) fn no_votes_for_absent(members: &Partition<'_>, set: &VoterSet) -> BTreeMap<u32, u32> {
     let absent = set
         .voters()
         .iter()
-        .filter(|voter| tally.member(voter.node).is_none());
+        .filter(|voter| !members.contains(voter.node));
     absent.map(|voter| (voter.node, 0)).collect()
 }
 
 /// The voter set `listed`, with what is left of an adjustment in this ring.
 pub(crate) fn adjusted(
-    tally: &Tally<'_>,
+    members: &Partition<'_>,
     listed: VoterSet,
     mut adjustment: Adjustment,
 ) -> Result<VoterSet, VotesError> {
-    if tally.is_complete(&listed) {
+    if members.is_complete(&listed) {
         adjustment.force = None;
     }
-    if adjustment.force.is_none() && !tally.members().iter().any(|member| member.is_overridden) {
+    if adjustment.force.is_none() && !members.iter().any(|member| member.is_overridden) {
         // All members have read their files again.
         adjustment.expected = 0;
         adjustment.votes.retain(|_, votes| *votes == 0);
     }
     // A node that returns has its votes again.
-    for member in tally.members().iter().filter(|member| !member.leaving) {
+    for member in members.iter().filter(|member| !member.leaving) {
         match member.given_votes {
             Some(votes) => adjustment.votes.insert(member.node, votes),
             None => adjustment.votes.remove(&member.node),
@@ -245,7 +207,7 @@ pub(crate) fn adjusted(
             *adjustment.votes.get(&voter.node).unwrap_or(&voter.votes),
         );
     }
-    for member in tally.members().iter().filter(|member| member.leaving) {
+    for member in members.iter().filter(|member| member.leaving) {
         let others = votes.iter().filter(|(node, _)| **node != member.node);
         let left: u64 = others.map(|(_, votes)| u64::from(*votes)).sum();
         if member
@@ -258,7 +220,7 @@ pub(crate) fn adjusted(
     }
     // Survivors that have no votes can be forced, too.
     if adjustment.force.is_some() && votes.values().all(|votes| *votes == 0) {
-        votes.extend(tally.members().iter().map(|member| (member.node, 1)));
+        votes.extend(members.iter().map(|member| (member.node, 1)));
     }
     listed.with_adjustment(Adjustment {
         votes,

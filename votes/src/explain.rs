@@ -1,8 +1,111 @@
-//! What an administrator is told when quorum or a change is withheld.
+//! What an administrator is told about the votes. Nothing here decides anything.
 
-use std::{collections::BTreeSet, fmt::Write as _};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write as _,
+};
 
-use crate::{Obstacle, Reason, VoteReport, VoteState, obstacle::list};
+use crate::{
+    Basis, Obstacle, Reason, Tally, VoteReport, VoteState, VoterSet, WaitForAll, desired,
+    obstacle::list, overrides,
+};
+
+/// Why the members wait for quorum, or why the votes of `file`, which is that of a member, are not
+/// active. `None` if they are, and any lack of quorum is that of an ordinary minority.
+pub fn waiting(state: &VoteState, file: &VoterSet) -> Option<Obstacle> {
+    let tally = state.tally();
+    let is_quorate = state.verdict().is_quorate();
+    match state.verdict().reason {
+        Reason::Bootstrap { .. } => return Some(Obstacle::Bootstrap),
+        Reason::JustStarted => return Some(Obstacle::JustStarted),
+        _ if !is_quorate && corosync_has_quorum(&tally, file) => return Some(Obstacle::NoQuorum),
+        _ => {}
+    }
+    let latest = state.known().latest()?;
+    let next = match desired::with_file(&tally, file) {
+        Ok(next) => next,
+        Err(obstacle) => return Some(obstacle),
+    };
+    // After a force has ended, missing votes are all that there is to say.
+    if !is_quorate && latest.adjustment().is_some() && next.is_like(&latest.listed()) {
+        return None;
+    }
+    if let Some((proposal, witnesses)) = state.reconfiguration().proposal()
+        && next.is_like(proposal)
+    {
+        let slow = members_where(state, |member| !witnesses.contains(&member.node));
+        return Some(Obstacle::NotStored(slow));
+    }
+    match state.reconfiguration().check(state.members(), next) {
+        Err(obstacle) => Some(obstacle),
+        Ok(Some(_)) => {
+            let others = members_where(state, |member| *member.desired.file != *file);
+            Some(Obstacle::FilesDiffer(others))
+        }
+        Ok(None) => {
+            let mut new: Vec<u32> = file.voters().iter().map(|voter| voter.node).collect();
+            new.retain(|node| latest.voter(*node).is_none());
+            (!new.is_empty()).then_some(Obstacle::NotJoined(new))
+        }
+    }
+}
+
+fn members_where(state: &VoteState, is_so: impl Fn(&VoteReport) -> bool) -> Vec<u32> {
+    let members = state.members().iter().filter(|member| is_so(member));
+    members.map(|member| member.node).collect()
+}
+
+/// Whether corosync would give the members quorum with this file.
+fn corosync_has_quorum(tally: &Tally<'_>, file: &VoterSet) -> bool {
+    let members = &tally.members;
+    let waits = |member: &VoteReport| member.desired.wait_for_all == WaitForAll::Always;
+    if members.iter().any(waits) && !members.contains_all(file) {
+        return false;
+    }
+    let ours = tally.verdict();
+    // With `-v`, corosync expects more votes only when more are present.
+    let has_given_votes = members.iter().any(|member| member.given_votes.is_some());
+    // It also counts a node that returns, without expecting its votes again.
+    let theirs = members.count_by_id(file);
+    theirs.is_quorate()
+        || has_given_votes && ours.total > file.expected() / 2
+        || theirs.total > ours.expected / 2
+}
+
+/// The members that have no vote in an active voter set, although their own file gives them one.
+pub fn without_vote(state: &VoteState) -> Vec<u32> {
+    let tally = state.tally();
+    let attendances = Vec::from_iter(tally.sets().iter().map(|set| tally.attendance(set)));
+    members_where(state, |member| {
+        let listed = member.desired.file.voter(member.node);
+        let is_counted = attendances
+            .iter()
+            .all(|it| it.voter_of(member.node).is_some());
+        !is_counted && listed.is_some_and(|voter| voter.votes > 0)
+    })
+}
+
+/// What each member adds to [`Verdict::total`](crate::Verdict::total). The rest of it is from the
+/// quorum device.
+pub fn counted_votes(state: &VoteState) -> BTreeMap<u32, u32> {
+    let tally = state.tally();
+    let mut votes: BTreeMap<u32, u32> = tally.members.iter().map(|it| (it.node, 0)).collect();
+    if let Some((set, _)) = tally.strictest_set(&|set| tally.members.device_vote(set)) {
+        let adjusted = set.adjusted();
+        let counted = match tally.basis(set) {
+            Basis::Current => &adjusted,
+            Basis::Listed | Basis::Expired => set,
+        };
+        for member in tally.attendance(set).counted {
+            votes.extend(
+                counted
+                    .voter(member.voter)
+                    .map(|it| (member.node, it.votes)),
+            );
+        }
+    }
+    votes
+}
 
 const RESTORE: &str = "; or restore the file and reload";
 
@@ -17,7 +120,7 @@ pub fn with_remedy(state: &VoteState, obstacle: &Obstacle) -> String {
     if has_device && matches!(obstacle, Obstacle::AbsentCouldHaveQuorum(_)) {
         text += " and the quorum device";
     }
-    let without_vote = tally.without_vote();
+    let without_vote = without_vote(state);
     if !without_vote.is_empty() {
         let _ = write!(
             text,
@@ -28,10 +131,10 @@ pub fn with_remedy(state: &VoteState, obstacle: &Obstacle) -> String {
     let mut absent: BTreeSet<u32> = tally
         .sets()
         .iter()
-        .flat_map(|set| tally.absent_from(set))
+        .flat_map(|set| tally.attendance(set).absent)
         .collect();
     if *obstacle == Obstacle::JustStarted || *obstacle == Obstacle::NoQuorum && absent.is_empty() {
-        absent = tally.absent_listed();
+        absent = tally.members.absent_listed();
     }
     let name = |node: u32| match state.member(node) {
         Some(_) => format!("the machine that was node {node} before"),
@@ -47,7 +150,8 @@ pub fn with_remedy(state: &VoteState, obstacle: &Obstacle) -> String {
         let _ = write!(text, "; {verb} {}", names.join(", "));
     }
     // A command that is refused has changed no file.
-    let is_changed = tally.has_changed_file();
+    let is_active = |file| tally.sets().iter().any(|set| set.has_votes_of(file));
+    let is_changed = !tally.members.files().all(|file| is_active(file));
     text += match obstacle {
         Obstacle::LosesQuorum { .. } | Obstacle::TooFewStay if is_changed => RESTORE,
         Obstacle::LosesDevice => RESTORE,
@@ -93,6 +197,6 @@ pub fn how_to_force(state: &VoteState) -> String {
     format!(
         "if all absent machines are certainly powered off, run `corosyncctl quorum force` or \
          `corosync-quorumtool -e {}`",
-        state.expected_min().unwrap_or(1)
+        overrides::expected_min(&state.tally()).unwrap_or(1)
     )
 }

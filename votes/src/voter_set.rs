@@ -4,7 +4,7 @@
 //! version=0.3 expected=4 device=1 1:1:5f3a09c1d2e4b677:7e01a3c4 2:1:0c11aa904be27d35:19b2 3:1
 //! ```
 //!
-//! A seat is the node, its votes and its [`Machine`]. The other words are `master_wins=1`,
+//! A voter is the node, its votes and its [`Machine`]. The other words are `master_wins=1`,
 //! `two_node=1`, `arbiters=` with their id, `adjusted=` with an [`Adjustment`], and `tie_breaker=`
 //! with `lowest`, `highest` or a list of nodes. Unknown words with `=` are ignored.
 
@@ -19,7 +19,7 @@ use crate::{Adjustment, Force};
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Deserialize, Serialize)]
 pub struct DiskId(pub u64);
 
-/// What holds a seat. A node id would not do: tools number the nodes anew when they add or remove
+/// What identifies a voter. A node id would not do: tools number the nodes anew when they add or remove
 /// one.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Deserialize, Serialize)]
 pub struct Machine {
@@ -29,7 +29,7 @@ pub struct Machine {
     pub address: u32,
 }
 
-/// A node's place in a voter set.
+/// A node in a voter set.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Voter {
     /// The node's id.
@@ -37,7 +37,7 @@ pub struct Voter {
     /// Its votes; may be 0.
     pub votes: u32,
     /// The machine that has these votes. `None` in a configuration file, and for a node that has
-    /// been absent since the cluster was founded.
+    /// been absent since the cluster was bootstrapped.
     pub machine: Option<Machine>,
 }
 
@@ -49,6 +49,13 @@ pub struct Version {
     pub forced: u32,
     /// Grows with each proposal.
     pub number: u64,
+}
+
+impl Version {
+    pub(crate) fn next(self) -> Self {
+        let number = self.number.saturating_add(1);
+        Self { number, ..self }
+    }
 }
 
 /// The rule that selects the half that keeps quorum after an even split: the half with a certain
@@ -63,10 +70,10 @@ pub enum TieBreaker {
     List(Arc<[u32]>),
 }
 
-/// What the verdict depends on besides the seats.
+/// What the verdict depends on besides the voters.
 #[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Rules {
-    /// By how much the expected votes exceed those of the seats and the device.
+    /// By how much the expected votes exceed those of the voters and the device.
     pub extra_votes: u32,
     /// The votes of the quorum device; 0 without one.
     pub device_votes: u32,
@@ -75,7 +82,7 @@ pub struct Rules {
     pub arbiters: u64,
     /// The device may give quorum to any one voter (`master_wins`).
     pub master_wins: bool,
-    /// One of two nodes has quorum alone (`two_node`). Has no effect with another number of seats.
+    /// One of two nodes has quorum alone (`two_node`). Has no effect with another number of voters.
     pub two_node: bool,
     /// Without it, no half has quorum after an even split.
     pub tie_breaker: Option<TieBreaker>,
@@ -116,7 +123,7 @@ impl VoterSet {
     /// Maximum of the expected votes. Twice this value still fits a `u32`.
     pub const VOTES_MAX: u32 = i32::MAX as u32;
 
-    /// Maximum number of seats, and of tie-breakers.
+    /// Maximum number of voters, and of tie-breakers.
     pub const VOTERS_MAX: usize = 1_024;
 
     /// Maximum length of the text form in bytes.
@@ -125,7 +132,7 @@ impl VoterSet {
     /// A voter set with the default version.
     ///
     /// # Errors
-    /// If the votes or the seats exceed their limits, or a node is listed twice.
+    /// If the votes or the voters exceed their limits, or a node is listed twice.
     pub fn new(mut voters: Vec<Voter>, mut rules: Rules) -> Result<Self, VotesError> {
         let listed = if let Some(TieBreaker::List(nodes)) = &rules.tie_breaker {
             nodes.len()
@@ -162,7 +169,7 @@ impl VoterSet {
         })
     }
 
-    /// The same seats and rules with this adjustment, as far as it makes a difference.
+    /// The same voters and rules with this adjustment, as far as it makes a difference.
     ///
     /// # Errors
     /// If the votes would exceed their limit, or no node would have one.
@@ -180,6 +187,11 @@ impl VoterSet {
     /// The votes that were set at run time. The other methods report the listed ones.
     pub fn adjustment(&self) -> Option<&Adjustment> {
         self.adjustment.as_ref()
+    }
+
+    /// Whether it is that of a configuration file, which no ring has proposed.
+    pub fn is_file(&self) -> bool {
+        self.version == Version::default()
     }
 
     /// The force in that adjustment.
@@ -244,7 +256,7 @@ impl VoterSet {
         Ok(set.expecting(adjustment.expected))
     }
 
-    /// The same voter set with `expected` expected votes, but at least those of the seats and the
+    /// The same voter set with `expected` expected votes, but at least those of the voters and the
     /// device.
     #[must_use]
     pub fn expecting(&self, expected: u32) -> Self {
@@ -260,12 +272,12 @@ impl VoterSet {
         }
     }
 
-    /// The seats, ascending by node.
+    /// The voters, ascending by node.
     pub fn voters(&self) -> &[Voter] {
         &self.voters
     }
 
-    /// The seat of a node.
+    /// The voter with this node id.
     pub fn voter(&self, node: u32) -> Option<&Voter> {
         self.voters.get(
             self.voters
@@ -279,7 +291,7 @@ impl VoterSet {
         &self.rules
     }
 
-    /// The votes of all seats, without the device's.
+    /// The votes of all voters, without the device's.
     pub fn total(&self) -> u32 {
         self.voters.iter().map(|voter| voter.votes).sum()
     }
@@ -307,7 +319,7 @@ impl VoterSet {
         }
     }
 
-    /// Whether it lists the same votes and rules as a file. The holders of the seats are ignored.
+    /// Whether it lists the same votes and rules as a file. The machines are ignored.
     pub(crate) fn has_votes_of(&self, file: &Self) -> bool {
         let votes = |voter: &Voter| (voter.node, voter.votes);
         self.rules == file.rules

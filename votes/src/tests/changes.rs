@@ -139,7 +139,7 @@ impl Cluster {
     /// The total is the votes of the members, and those of a device or none.
     fn assert_votes_add_up(&self) {
         let tally = self.state().tally();
-        let of_members: u32 = tally.counted_votes().values().sum();
+        let of_members: u32 = explain::counted_votes(self.state()).values().sum();
         let rest = self.state().verdict().total - of_members;
         let is_device = |set: &Arc<VoterSet>| {
             rest == set.rules().device_votes || rest == set.adjusted().rules().device_votes
@@ -242,10 +242,10 @@ fn a_listed_node_becomes_a_voter_when_it_is_a_member() {
     assert!(cluster.ring(&[1, 2]), "a failure is survived as before");
     cluster.start(&[4], &six);
     assert!(!cluster.ring(&[3, 4]), "it has no vote yet");
-    assert_eq!(cluster.state().tally().without_vote(), [4]);
+    assert_eq!(explain::without_vote(cluster.state()), [4]);
     assert!(cluster.ring(&[1, 2, 3, 4]));
     assert_eq!(
-        (cluster.expected(), cluster.state().tally().without_vote()),
+        (cluster.expected(), explain::without_vote(cluster.state())),
         (4, vec![])
     );
     assert!(cluster.reload(&options(4)));
@@ -478,7 +478,7 @@ fn the_replaced_one_of_a_pair_with_a_device_may_still_run() {
 }
 
 #[test]
-fn the_device_does_not_help_a_blank_node_to_found_a_second_cluster() {
+fn the_device_does_not_help_a_blank_node_to_start_a_second_cluster() {
     let mut cluster = Cluster::of(&with_device());
     cluster.start(&[3], &options(3));
     cluster.reload(&options(3));
@@ -490,7 +490,7 @@ fn the_device_does_not_help_a_blank_node_to_found_a_second_cluster() {
 }
 
 #[test]
-fn an_absent_founder_is_expected_and_votes_once_a_ring_with_quorum_has_seen_it() {
+fn a_node_that_missed_the_bootstrap_is_expected_and_votes_once_a_ring_with_quorum_has_seen_it() {
     let mut cluster = Cluster::blank(&options(3));
     cluster.unblock(&[1, 2]);
     assert_eq!((cluster.expected(), cluster.waiting()), (3, None));
@@ -934,7 +934,10 @@ fn a_node_without_votes_does_not_lack_them() {
         .for_each(|node| cluster.replace(node, &options));
     cluster.ring(&[2, 3]);
     let reports = [1, 3].map(|node| cluster.nodes[&node].vote_report());
-    assert_eq!(Tally::of(&reports).without_vote(), [0; 0]);
+    assert_eq!(
+        explain::without_vote(&VoteState::new(reports.into())),
+        [0; 0]
+    );
 }
 
 #[test]

@@ -343,7 +343,7 @@ fn two_node_ends_with_the_reload_that_takes_it_out() {
 }
 
 #[test]
-fn a_reload_is_on_its_way_until_its_desired_is_delivered() {
+fn a_reload_is_on_its_way_until_its_votes_are_delivered() {
     let mut cluster = Cluster::of(&options(1));
     let node = cluster.nodes.get_mut(&1).expect("it runs");
     let desired = node.set_desired(&settings(&options(3)));
@@ -460,7 +460,7 @@ fn a_node_that_returns_counts_only_when_a_ring_can_give_its_vote_back() {
     assert_eq!(cluster.send(&Change::Expected(4)), Ok(true));
     for (members, votes) in [(&[1, 3][..], &[0, 1][..]), (&[1, 2, 3], &[1, 1, 1])] {
         cluster.ring_with_device(members);
-        let counted = cluster.state().tally().counted_votes();
+        let counted = explain::counted_votes(cluster.state());
         assert_eq!(Vec::from_iter(counted.into_values()), votes);
     }
 }

@@ -1,0 +1,298 @@
+//! The quorum rule. [`Tally::decide`] is all of it, and the numbers in its comments are those of
+//! `docs/reference/guarantees.md`.
+//!
+//! Invariant: only the stored voters, or all listed nodes together, give quorum. The other steps
+//! can only withhold it, so they need no proof of safety.
+
+use std::sync::Arc;
+
+use protocol::mutant;
+
+use crate::{
+    Attendance, KnownSets, Reason, Verdict, VoteReport, Voter, VoterSet, WaitForAll,
+    count::{DeviceVote, count, count_listed},
+    partition::Partition,
+};
+
+/// Computes the verdict for the members that are present. The order of the vote reports does not
+/// matter.
+pub fn evaluate(vote_reports: &[VoteReport]) -> Verdict {
+    Tally::of(vote_reports).verdict()
+}
+
+/// Some nodes, and the voter sets by which they are counted.
+#[derive(Clone, Debug)]
+pub struct Tally<'a> {
+    pub(crate) members: Partition<'a>,
+    pub(crate) known: KnownSets,
+    /// See [`Self::sets`].
+    sets: Vec<Arc<VoterSet>>,
+}
+
+/// Which votes of a voter set a verdict rests on.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub enum Basis {
+    /// Its votes, with any [`Adjustment`](crate::Adjustment). This is the usual case.
+    Current,
+    /// Its listed votes. For example, five nodes have shrunk to two, and one of these fails when the
+    /// other three return.
+    Listed,
+    /// An adjustment that the members no longer ask for, since they have restarted.
+    Expired,
+}
+
+/// The vote of the device that a voter set names.
+type Devices<'a> = &'a dyn Fn(&VoterSet) -> DeviceVote;
+
+/// The decision.
+impl Tally<'_> {
+    fn decide(&self, devices: Devices<'_>) -> Verdict {
+        // 1 and 2: a majority of the stored voters, and during a change also of the new ones.
+        // 5: force has replaced the stored voters, so it needs no step here.
+        let Some((_, mut verdict)) = self.strictest_set(devices) else {
+            return Verdict::NOBODY;
+        };
+        if let Some(missing) = self.votes_awaited_by_wait_for_all() {
+            verdict.reason = Reason::WaitingForAll { missing };
+        } else if let Some(missing) = self.nodes_awaited_for_bootstrap() {
+            // 3: without stored voters, the absent nodes could be a running cluster.
+            verdict.reason = Reason::Bootstrap { missing };
+        } else if verdict.is_quorate()
+            && let Some(by_file) = self.shortfall_after_start(devices)
+        {
+            // 4: the stored voters could come from an old snapshot.
+            verdict = verdict.also_by(by_file);
+            verdict.reason = Reason::JustStarted;
+        }
+        verdict
+    }
+
+    /// The active voter set whose verdict is reported, with that verdict. A reason against quorum
+    /// comes before one for it, and a special reason before a plain majority.
+    pub(crate) fn strictest_set(&self, devices: Devices<'_>) -> Option<(&VoterSet, Verdict)> {
+        self.sets
+            .iter()
+            .map(|set| (&**set, self.count(set, devices(set)).0))
+            .min_by_key(|(_, verdict)| (verdict.is_quorate(), verdict.reason == Reason::Majority))
+    }
+
+    fn nodes_awaited_for_bootstrap(&self) -> Option<u32> {
+        if mutant!(MajorityBootstraps) {
+            return None;
+        }
+        let waives = |member: &VoteReport| member.desired.wait_for_all == WaitForAll::Never;
+        if self.known.decided.is_some() || self.members.iter().all(waives) {
+            return None;
+        }
+        let absent = u32::try_from(self.members.absent_listed().len()).unwrap_or(u32::MAX);
+        (absent > 0).then_some(absent)
+    }
+
+    /// The verdict of a file, if the members have all just started and none gives them quorum.
+    fn shortfall_after_start(&self, devices: Devices<'_>) -> Option<Verdict> {
+        if mutant!(FileIgnoredAtStart) {
+            return None;
+        }
+        if !self.members.have_all_just_started() {
+            return None;
+        }
+        let by = |set: &VoterSet| self.members.count_with(set, devices(set));
+        // A permanent force overrules the files also after a restart.
+        if self.known.is_remembered && self.sets.iter().any(|it| by(&it.adjusted()).is_quorate()) {
+            return None;
+        }
+        let verdicts = self.members.files().map(|file| by(file));
+        verdicts
+            .max_by_key(Verdict::is_quorate)
+            .filter(|best| !best.is_quorate())
+    }
+
+    fn votes_awaited_by_wait_for_all(&self) -> Option<u32> {
+        let is_released = self.members.iter().any(|it| it.quorate && !it.is_waiting);
+        if is_released || !self.members.iter().any(|member| member.is_waiting) {
+            return None;
+        }
+        let missing = |set: &Arc<VoterSet>| -> u32 {
+            let counted = self.known.counted(set);
+            let mut absent = self.attendance(set).absent;
+            absent.retain(|node| !self.members.contains(*node));
+            let voters = absent.iter().filter_map(|node| counted.voter(*node));
+            voters.map(|voter| voter.votes).sum()
+        };
+        // Nodes that were taken out of all files are not awaited, except with `two_node`, where
+        // nothing else keeps them from having quorum.
+        let is_pair = self.sets.iter().any(|set| set.rules().two_node);
+        if !is_pair && self.members.files().all(|file| missing(file) == 0) {
+            return None;
+        }
+        self.sets.iter().map(missing).max().filter(|it| *it > 0)
+    }
+
+    /// The verdict of one voter set on the members.
+    fn count(&self, set: &VoterSet, device: DeviceVote) -> (Verdict, Basis) {
+        let attendance = self.attendance(set);
+        let is_present = |voter: &Voter| attendance.has(voter);
+        let current = count(&set.adjusted(), is_present, device);
+        let has_expired = set.adjustment().is_some() && !self.known.is_remembered;
+        // An operator who has made quorum harder to get means it.
+        let is_meant = set.force().is_none() && self.members.iter().all(|it| it.is_overridden);
+        if !has_expired && (current.is_quorate() || is_meant) {
+            return (current, Basis::Current);
+        }
+        let mut listed = count_listed(set, &is_present, device);
+        if !count(set, is_present, device).is_quorate() {
+            // Expected votes that no node has are waived only if no file asks for them any more.
+            // Otherwise, too high an `expected_votes` could never be corrected.
+            for file in self.members.files() {
+                listed = listed.also_by(self.members.count_with(file, device));
+            }
+        }
+        if listed.is_quorate() {
+            (listed, Basis::Listed)
+        } else if !has_expired {
+            (current, Basis::Current)
+        } else if current.is_quorate() && set.force().is_none() {
+            // The tools show the listed votes again, as with corosync after a restart.
+            listed.reason = current.reason;
+            listed.quorum = listed.total;
+            (listed, Basis::Expired)
+        } else {
+            (listed, Basis::Listed)
+        }
+    }
+}
+
+impl<'a> Tally<'a> {
+    /// The members of a ring, counted by the voter sets that they know.
+    pub fn of(members: &'a [VoteReport]) -> Self {
+        let known = KnownSets::union(members.iter().map(|member| &member.known));
+        Self::new(members, known)
+    }
+
+    pub(crate) fn new(members: &'a [VoteReport], known: KnownSets) -> Self {
+        let members = Partition::new(members.iter());
+        let mut sets = known.pending.clone();
+        if mutant!(ProposalIgnored) {
+            sets.clear();
+        }
+        match &known.decided {
+            Some(decided) => sets.push(Arc::clone(decided)),
+            None => sets.extend(members.files().cloned()),
+        }
+        sets.sort_unstable();
+        sets.dedup();
+        Self {
+            members,
+            known,
+            sets,
+        }
+    }
+
+    /// Some of the members, counted by the same voter sets.
+    #[must_use]
+    pub fn only(&self, is_kept: impl Fn(&VoteReport) -> bool) -> Self {
+        Self {
+            members: Partition::new(self.members.iter().filter(|member| is_kept(member))),
+            known: self.known.clone(),
+            sets: self.sets.clone(),
+        }
+    }
+
+    /// The active voter sets, ascending: the decided one and all later proposals. Before the
+    /// bootstrap, they are the members' files.
+    pub fn sets(&self) -> &[Arc<VoterSet>] {
+        &self.sets
+    }
+
+    /// The voter set from which the next one is derived. `None` if there is no member.
+    pub(crate) fn latest(&self) -> Option<&VoterSet> {
+        let latest = self.known.latest();
+        Some(latest.or_else(|| self.members.commonest_file())?)
+    }
+
+    /// The report of a member.
+    pub fn member(&self, node: u32) -> Option<&'a VoteReport> {
+        self.members.get(node)
+    }
+
+    /// Which voters of an active set are present.
+    pub fn attendance(&self, set: &VoterSet) -> Attendance {
+        Attendance::of(set, &self.members, &self.sets)
+    }
+
+    /// Which votes of an active set count for the members.
+    pub fn basis(&self, set: &VoterSet) -> Basis {
+        self.count(set, self.members.device_vote(set)).1
+    }
+
+    /// The verdict, with the device's present vote.
+    pub fn verdict(&self) -> Verdict {
+        let mut verdict = self.decide(&|set| self.members.device_vote(set));
+        if !verdict.is_quorate() {
+            let with_device = self.decide(&|set| self.members.possible_device_vote(set));
+            verdict.device_decides = with_device.is_quorate();
+        }
+        verdict
+    }
+
+    /// Whether the members have quorum if no device votes for them.
+    pub(crate) fn has_quorum_without_device(&self) -> bool {
+        self.decide(&|_| DeviceVote::None).is_quorate()
+    }
+
+    /// Whether the members have quorum if these arbiters vote for them: see
+    /// [`Rules::arbiters`](crate::Rules::arbiters).
+    pub fn has_quorum_with(&self, arbiters: u64) -> bool {
+        let vote = |set: &VoterSet| {
+            if set.rules().arbiters == arbiters {
+                DeviceVote::Votes
+            } else {
+                DeviceVote::None
+            }
+        };
+        self.decide(&vote).is_quorate()
+    }
+}
+
+/// What the members can rule out about other partitions.
+impl Tally<'_> {
+    /// Whether the members have quorum by `set` if the device votes for them, and the absent voters
+    /// have none even if it votes for those. With `two_node` the other node always has, so only the
+    /// first part is required.
+    pub(crate) fn dominates(&self, set: &VoterSet) -> bool {
+        let attendance = self.attendance(set);
+        self.count(set, DeviceVote::Master).0.is_quorate()
+            && (attendance.is_rebuilt || set.rules().two_node || !attendance.may_have_rival(set))
+    }
+
+    /// Whether the members' quorum is exclusive only while arbiters vote for them.
+    pub fn needs_arbiters(&self) -> bool {
+        let mut with_arbiters = self.sets.iter().filter(|set| set.rules().arbiters != 0);
+        with_arbiters.any(|set| !self.dominates(set))
+    }
+
+    /// Whether each partition with quorum contains one of the members.
+    pub fn is_blocking(&self) -> bool {
+        !self
+            .sets
+            .iter()
+            .any(|set| self.attendance(set).may_have_rival(set))
+    }
+
+    /// Whether no other nodes can have quorum while the members stay together, except with
+    /// `two_node`.
+    pub fn is_decisive(&self) -> bool {
+        self.sets.iter().all(|set| self.dominates(set))
+    }
+
+    /// Whether the members have more than half of the expected votes in each voter set, and no
+    /// device decides alone. Then every partition with quorum contains one of them, except with
+    /// `two_node`.
+    pub fn is_majority(&self) -> bool {
+        let has_half =
+            |set: &VoterSet| self.count(set, DeviceVote::None).0.reason == Reason::Majority;
+        self.sets
+            .iter()
+            .all(|set| !set.rules().master_wins && has_half(set))
+    }
+}
