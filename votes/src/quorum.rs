@@ -128,15 +128,20 @@ impl Tally<'_> {
         self.sets.iter().map(missing).max().filter(|it| *it > 0)
     }
 
+    /// An operator who has made quorum harder to get means it, so the listed votes do not help. That
+    /// goes only for the set that the command has made, not for those that it is replacing.
+    fn is_set_by_operator(&self, set: &VoterSet) -> bool {
+        let is_latest = self.sets.last().is_some_and(|it| it.version == set.version);
+        is_latest && set.force().is_none() && self.members.iter().all(|it| it.is_overridden)
+    }
+
     /// The verdict of one voter set on the members.
     fn count(&self, set: &VoterSet, device: DeviceVote) -> (Verdict, Basis) {
         let attendance = self.attendance(set);
         let is_present = |voter: &Voter| attendance.has(voter);
         let current = count(&set.adjusted(), is_present, device);
         let has_expired = set.adjustment().is_some() && !self.known.is_remembered;
-        // An operator who has made quorum harder to get means it.
-        let is_meant = set.force().is_none() && self.members.iter().all(|it| it.is_overridden);
-        if !has_expired && (current.is_quorate() || is_meant) {
+        if !has_expired && (current.is_quorate() || self.is_set_by_operator(set)) {
             return (current, Basis::Current);
         }
         let mut listed = count_listed(set, &is_present, device);

@@ -483,3 +483,13 @@ fn only_a_file_that_was_read_has_to_be_restored() {
     cluster.reload(&heavy(3));
     assert!(explain::with_remedy(cluster.state(), &obstacle).contains("restore"));
 }
+
+#[test]
+fn expected_votes_keep_a_quorum_that_rests_on_the_listed_votes() {
+    let mut cluster = Cluster::of(&options(3));
+    cluster.ring(&[1, 2]);
+    assert_eq!(cluster.send(&Change::Shrink), Ok(true));
+    cluster.full = vec![1, 3];
+    assert!(cluster.ring(&[1, 3]));
+    assert_eq!(cluster.send(&Change::Expected(2)), Ok(true));
+}
