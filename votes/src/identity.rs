@@ -209,6 +209,7 @@ fn is_new_cluster(members: &Partition<'_>, places: &[(u32, u32)]) -> bool {
             || members.get(voter.node).is_some_and(|it| it.has_new_key)
     };
     members.files().all(|file| {
-        members.contains_all(file) && count(file, is_new, DeviceVote::None).is_quorate()
+        members.contains_all(file)
+            && count(&file.expecting(0), is_new, DeviceVote::None).is_quorate()
     })
 }

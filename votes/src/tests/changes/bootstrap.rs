@@ -128,3 +128,15 @@ fn one_stale_file_does_not_keep_a_cluster_from_starting() {
     cluster.start(&[2], &options(3));
     assert!(cluster.ring(&[1, 2]));
 }
+
+#[test]
+fn all_nodes_have_quorum_after_reinstalls_although_more_votes_are_expected() {
+    let inflated = Options {
+        expected_votes: Some(5),
+        ..options(3)
+    };
+    let mut cluster = Cluster::of(&inflated);
+    cluster.reinstall(1, &inflated);
+    cluster.reinstall(2, &inflated);
+    assert!(cluster.ring(&[1, 2, 3]));
+}
