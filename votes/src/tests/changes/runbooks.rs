@@ -493,3 +493,17 @@ fn expected_votes_keep_a_quorum_that_rests_on_the_listed_votes() {
     assert!(cluster.ring(&[1, 3]));
     assert_eq!(cluster.send(&Change::Expected(2)), Ok(true));
 }
+
+#[test]
+fn a_node_that_has_missed_the_end_of_two_node_does_not_wait_for_all() {
+    let mut cluster = Cluster::of(&Options {
+        two_node: true,
+        ..options(2)
+    });
+    cluster.ring(&[1]);
+    cluster.reload(&options(3));
+    cluster.start(&[3], &options(3));
+    assert!(cluster.ring(&[1, 3]));
+    cluster.start(&[1, 2], &options(3));
+    assert!(cluster.ring(&[1, 2]));
+}
