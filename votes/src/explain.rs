@@ -128,11 +128,7 @@ pub fn with_remedy(state: &VoteState, obstacle: &Obstacle) -> String {
             list(&without_vote)
         );
     }
-    let mut absent: BTreeSet<u32> = tally
-        .sets()
-        .iter()
-        .flat_map(|set| tally.attendance(set).absent)
-        .collect();
+    let mut absent = absent_voters(&tally);
     if *obstacle == Obstacle::JustStarted || *obstacle == Obstacle::NoQuorum && absent.is_empty() {
         absent = tally.members.absent_listed();
     }
@@ -164,6 +160,19 @@ pub fn with_remedy(state: &VoteState, obstacle: &Obstacle) -> String {
     text
 }
 
+fn absent_voters(tally: &Tally<'_>) -> BTreeSet<u32> {
+    let mut absent = BTreeSet::new();
+    for set in tally.sets() {
+        let mut voters = tally.attendance(set);
+        // A voter that has missed the bootstrap may be here for the first time.
+        voters
+            .absent
+            .retain(|node| voters.counted.iter().all(|it| it.voter != *node));
+        absent.extend(voters.absent);
+    }
+    absent
+}
+
 /// Why the tie-breaker or corosync-qdevice gives no quorum to the members, and the way out. An
 /// administrator may expect quorum here if the other side has failed.
 pub fn lost_tie(state: &VoteState) -> Option<String> {
@@ -183,9 +192,12 @@ pub fn lost_tie(state: &VoteState) -> Option<String> {
         )
     } else if verdict.device_decides && state.members().iter().all(is_refused) {
         // corosync-qnetd does not reconsider a refusal when the other side disconnects.
-        "corosync-qdevice does not vote for this partition, see `corosync-qdevice-tool -s`; if \
-         corosync-qnetd has chosen nodes that have failed since, restart corosync-qdevice"
-            .to_owned()
+        let absent = list(&Vec::from_iter(absent_voters(&state.tally())));
+        format!(
+            "corosync-qdevice does not vote for this partition, see `corosync-qdevice-tool -s`; \
+             bring back {absent}; if corosync-qnetd has chosen nodes that have failed since, \
+             restart corosync-qdevice"
+        )
     } else {
         return None;
     };
