@@ -5,19 +5,21 @@
 //! device, and with any files: that covers edits, restarts and partitions. The ring may then reload
 //! another file, or shrink as with last man standing. It is cut at any moment, when any of its
 //! members have stored a proposal, and any know the decision. Once in a run, a disk fills up, or a
-//! machine is reinstalled or replaced. Some searches add renumbering, votes that operators set, and
-//! force followed by restarts.
+//! machine is reinstalled or replaced. Some searches add further lost disks, renumbering, votes that
+//! operators set, and force followed by restarts. A machine without state may have any file.
 //!
 //! Rings and files are not part of the state. Instead, each state is checked for all pairs of
 //! disjoint rings.
 //!
-//! [`Leases`] is a second model, of the arbiters' grants, and [`Views`] a third, of the quorum
-//! lease.
+//! [`Daemons`] is a second model of the same code, with fewer steps and every input. [`Leases`] is a
+//! model of the arbiters' grants, and [`Views`] one of the quorum lease.
 //!
 //! Not covered: what is outside the promise (`docs/reference/guarantees.md`).
 
 mod arbiter;
 mod cluster;
+mod daemons;
+mod machines;
 mod menus;
 #[cfg(test)]
 mod searches;
@@ -26,7 +28,12 @@ mod views;
 use protocol::mutant::{self, Mutant};
 use stateright::{Checker, HasDiscoveries, Model};
 
-pub use self::{arbiter::Leases, cluster::Cluster, views::Views};
+pub use self::{
+    arbiter::Leases,
+    cluster::Cluster,
+    daemons::{Coverage, Daemons},
+    views::Views,
+};
 
 /// The result of a search.
 #[derive(Debug)]
@@ -41,10 +48,7 @@ pub struct Outcome {
 /// Explores all states, or stops at the first violation. A rule that is broken in this thread is
 /// broken in the search, too.
 pub fn check(mut cluster: Cluster) -> Outcome {
-    let mutant = Mutant::ALL
-        .iter()
-        .copied()
-        .find(|mutant| mutant::is_on(*mutant));
+    let mutant = broken_rule();
     cluster.mutant = mutant;
     let checker = cluster
         .checker()
@@ -70,4 +74,9 @@ pub fn check(mut cluster: Cluster) -> Outcome {
             format!("{property}: broken after {}", steps.join("; "))
         });
     Outcome { states, violation }
+}
+
+/// The rule that is broken in this thread.
+fn broken_rule() -> Option<Mutant> {
+    Mutant::ALL.iter().copied().find(|it| mutant::is_on(*it))
 }

@@ -2,7 +2,7 @@
 
 use votes::{DeviceOptions, ListedVotes, Options, TieBreaker};
 
-use crate::Cluster;
+use crate::{Cluster, Daemons};
 
 /// A file with these votes for nodes 1, 2 and so on. A node with 0 is not listed.
 fn plain(votes: &[u32]) -> Options {
@@ -85,5 +85,48 @@ impl Cluster {
             plain(&[0, 0, 1, 1, 1]),
         ];
         Self::new(5, &files, changes)
+    }
+}
+
+impl Daemons {
+    /// Three nodes that become one, or list nodes that do not exist.
+    pub fn of_node_lists() -> Self {
+        Self::new(&[plain(&[1, 1, 1]), plain(&[1]), plain(&[1, 1, 1, 1, 1])])
+    }
+
+    /// A pair with `two_node` that grows, or gets another partner.
+    pub fn of_two_node() -> Self {
+        let pair = |votes| Options {
+            two_node: true,
+            ..plain(votes)
+        };
+        Self::new(&[pair(&[1, 1]), plain(&[1, 1, 1]), pair(&[0, 1, 1])])
+    }
+
+    /// Each value of `wait_for_all`, and nodes that give up their votes when they leave.
+    pub fn of_wait_for_all() -> Self {
+        let waiting = |wait_for_all| Options {
+            wait_for_all,
+            allow_downscale: true,
+            ..plain(&[1, 1, 1])
+        };
+        Self::new(&[Some(true), None, Some(false)].map(waiting))
+    }
+
+    /// A tie-breaker, weights, and expected votes that no node has.
+    pub fn of_weights() -> Self {
+        let inflated = Options {
+            expected_votes: Some(5),
+            ..plain(&[1, 1, 1])
+        };
+        Self::new(&[with_tie_breaker(&[1, 1], 1), plain(&[1, 1, 3]), inflated])
+    }
+
+    /// A quorum device, with and without `master_wins`.
+    pub fn of_devices() -> Self {
+        Self::new(&[
+            with_device(&[1, 1, 1], 1, true),
+            with_device(&[1, 1], 1, false),
+        ])
     }
 }

@@ -1,5 +1,7 @@
 //! The searches. With `FULL=1` they are larger, and with `DEEP=1` they take very long.
 
+use std::sync::Arc;
+
 use super::*;
 
 /// Checks the cluster with as many changes as the run allows: in the short run, the full one and
@@ -108,9 +110,68 @@ fn five_nodes() {
 }
 
 #[test]
-fn founding() {
-    holds(|changes| Cluster::of_three(changes).unfounded(), [2, 2, 3]);
-    holds(|changes| Cluster::of_four(changes).unfounded(), [1, 2, 3]);
+fn first_start() {
+    holds(|changes| Cluster::of_three(changes).blank(), [2, 2, 3]);
+    holds(|changes| Cluster::of_four(changes).blank(), [1, 2, 3]);
+}
+
+#[test]
+fn several_lost_disks() {
+    let three = |changes| Cluster::of_three(changes).with_files(&[1, 2, 4]);
+    holds(|changes| three(changes).with_lost_disks(), [1, 2, 3]);
+    let four = |changes| Cluster::of_four(changes).with_files(&[1]);
+    holds(|changes| four(changes).with_lost_disks(), [1, 2, 2]);
+}
+
+fn daemons_hold(daemons: Daemons, steps: usize, coverage: &Arc<Coverage>) {
+    let Outcome { states, violation } = daemons.check(steps, coverage);
+    println!("{states} states");
+    assert_eq!(violation, None);
+}
+
+#[test]
+fn two_steps_of_daemons_keep_the_guarantee_and_reach_every_branch() {
+    let coverage = Arc::default();
+    for daemons in [
+        Daemons::of_node_lists(),
+        Daemons::of_two_node(),
+        Daemons::of_wait_for_all(),
+        Daemons::of_weights(),
+        Daemons::of_devices(),
+    ] {
+        daemons_hold(daemons, 2, &coverage);
+    }
+    assert_eq!(coverage.unreached(), [""; 0]);
+}
+
+/// Each menu has a test of its own, so that the long searches run in parallel.
+fn menu_holds(daemons: Daemons) {
+    daemons_hold(daemons, if is_full() { 3 } else { 1 }, &Arc::default());
+}
+
+#[test]
+fn daemons_with_node_lists() {
+    menu_holds(Daemons::of_node_lists());
+}
+
+#[test]
+fn daemons_with_two_node() {
+    menu_holds(Daemons::of_two_node());
+}
+
+#[test]
+fn daemons_with_wait_for_all() {
+    menu_holds(Daemons::of_wait_for_all());
+}
+
+#[test]
+fn daemons_with_weights() {
+    menu_holds(Daemons::of_weights());
+}
+
+#[test]
+fn daemons_with_devices() {
+    menu_holds(Daemons::of_devices());
 }
 
 fn is_full() -> bool {

@@ -85,10 +85,12 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::WindowBackwards => scenario!(a_late_datagram_is_not_an_old_one),
         M::WindowNotCleared => random(&[2]),
         M::PoorLinksIgnored => scenario!(a_node_with_heavy_loss_stays_outside),
+        M::MajorityBootstraps | M::FileIgnoredAtStart => vec![Probe::Scenario {
+            name: "the model of daemons",
+            run: daemons_keep_the_guarantee,
+        }],
         M::UnwinnableProposal
         | M::FileWinsAtStart
-        | M::MajorityBootstraps
-        | M::FileIgnoredAtStart
         | M::DeviceIsWitness
         | M::BlankDiskVotes
         | M::ReplacedMachineIsOff
@@ -187,6 +189,11 @@ fn small_clusters_keep_one_quorate_side() {
             panic!("{violation}");
         }
     }
+}
+
+fn daemons_keep_the_guarantee() {
+    let outcome = model::Daemons::of_node_lists().check(1, &std::sync::Arc::default());
+    assert_eq!(outcome.violation, None);
 }
 
 fn one_side_has_the_vote() {
