@@ -216,7 +216,9 @@ fn is_settled(snapshot: &Snapshot) -> bool {
             .filter(|other| snapshot.nodes[other].is_running());
         // Quorum follows the view, once the node has a lease.
         let awaits_quorum = state.quorum.is_some_and(|votes| {
-            votes.is_changing || votes.total >= votes.needed && !state.view.is_quorate
+            let has_votes =
+                votes.total >= votes.needed && votes.cause != Some(api::QuorumCause::Bootstrap);
+            votes.is_changing || has_votes && !state.view.is_quorate
         });
         state.ring.waits_for.is_none() && !awaits_quorum && expected.eq(&state.view.members)
     })
