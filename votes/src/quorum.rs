@@ -119,13 +119,27 @@ impl Tally<'_> {
             let voters = absent.iter().filter_map(|node| counted.voter(*node));
             voters.map(|voter| voter.votes).sum()
         };
-        // Nodes that were taken out of all files are not awaited, except with `two_node`, where
-        // nothing else keeps them from having quorum.
-        let is_pair = self.sets.iter().any(|set| set.rules().two_node);
-        if !is_pair && self.members.files().all(|file| missing(file) == 0) {
-            return None;
-        }
-        self.sets.iter().map(missing).max().filter(|it| *it > 0)
+        let listed = self.members.files().map(missing).max()?;
+        let stored = self.sets.iter().map(missing).max()?;
+        let awaited = match self.sets.iter().find(|set| set.rules().two_node) {
+            // Nodes that were taken out of all files are not awaited.
+            None if listed == 0 => 0,
+            // One of a pair can admit other voters alone. If it has lost its state since, only the
+            // files know of them.
+            Some(pair) if self.has_substitute(pair) => stored.max(listed),
+            _ => stored,
+        };
+        (awaited > 0).then_some(awaited)
+    }
+
+    /// Whether a member with a new state directory has the address or the node id of a voter.
+    fn has_substitute(&self, set: &VoterSet) -> bool {
+        let attendance = self.attendance(set);
+        attendance.is_rebuilt
+            || attendance
+                .absent
+                .iter()
+                .any(|it| self.members.contains(*it))
     }
 
     /// An operator who has made quorum harder to get means it, so the listed votes do not help. That

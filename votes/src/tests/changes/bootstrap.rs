@@ -140,3 +140,23 @@ fn all_nodes_have_quorum_after_reinstalls_although_more_votes_are_expected() {
     cluster.reinstall(2, &inflated);
     assert!(cluster.ring(&[1, 2, 3]));
 }
+
+#[test]
+fn a_reinstalled_node_and_its_former_partner_wait_for_all_listed_nodes() {
+    let pair = Options {
+        two_node: true,
+        ..options(2)
+    };
+    let grown = options(5);
+    let mut cluster = Cluster::of(&pair);
+    cluster.ring(&[2]);
+    cluster.reload(&grown);
+    cluster.start(&[3, 4, 5], &grown);
+    assert!(cluster.ring(&[2, 3, 4, 5]));
+
+    cluster.start(&[1], &pair);
+    cluster.reinstall(2, &grown);
+    assert!(!cluster.ring(&[1, 2]));
+    assert!(advice(&cluster).contains("bring back node 3"));
+    assert!(cluster.ring(&[3, 4, 5]));
+}
