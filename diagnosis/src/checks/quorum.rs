@@ -76,7 +76,11 @@ pub(super) fn check(
                 .remedy(Investigate, fix);
         }
     }
-    if let Some(obstacle) = local.quorum.as_ref().and_then(|it| it.obstacle.as_ref()) {
+    // `no_quorum` explains the wait of a new cluster.
+    if let Some(quorum) = &local.quorum
+        && quorum.cause != Some(QuorumCause::Bootstrap)
+        && let Some(obstacle) = &quorum.obstacle
+    {
         let text = if local.view.is_quorate {
             format!("a change of the voters is waiting: {obstacle}")
         } else {
@@ -148,7 +152,11 @@ fn no_quorum(timeline: &Timeline<'_>, quorum: &Quorum, incidents: &[Incident], f
     if arbiters.iter().any(|it| it.status == ArbiterStatus::Taken) {
         text += "; an arbiter votes for another partition";
     } else if !absent.is_empty() && local.ring.waits_for.is_none() {
-        advice = format!("bring back {}; {advice}", timeline.names.list(&absent));
+        let verb = match quorum.cause {
+            Some(QuorumCause::Bootstrap) => "start or connect",
+            _ => "bring back",
+        };
+        advice = format!("{verb} {}; {advice}", timeline.names.list(&absent));
         // Forcing quorum while other nodes run causes split brain, and silence does not show that
         // they are off.
         if absent.iter().all(|node| is_fenced(incidents, *node)) {
