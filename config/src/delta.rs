@@ -356,7 +356,7 @@ ring0_addr = "10.0.0.2"
             super::reload(&running, good(&quorum("two_node = true\n"))).expect("votes can change");
         let expected = [
             "quorum.two_node changes from false to true",
-            "quorum.wait_for_all changes from false to true",
+            "quorum.wait_for_all changes from nothing to true",
         ];
         assert_eq!(delta.lines(), expected);
         let refused =

@@ -6,9 +6,9 @@ use api::SettingValue;
 use protocol::links::LinkId;
 
 use super::{
-    build::{account, address, boolean, choice, integer, link_address, local_address, rows, text},
+    build::{account, address, choice, integer, link_address, local_address, rows, text},
     in_use::{InUse, ToValue},
-    row::{ChangedBy, MapType, Section, Unit},
+    row::{ChangedBy, Section, Unit},
 };
 use crate::settings::{Config, NodeSettings};
 

@@ -190,6 +190,7 @@ fn the_window_of_last_man_standing_begins_with_a_loss() {
 fn last_man_standing_expects_nodes_until_some_member_leaves() {
     let mut cluster = Cluster::apart(Options {
         last_man_standing: true,
+        wait_for_all: Some(false),
         ..options(5)
     });
     let reader = cluster.connect(2, Service::Votequorum);

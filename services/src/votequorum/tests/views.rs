@@ -150,7 +150,10 @@ fn the_side_that_had_quorum_at_the_last_merge_is_incumbent() {
 
 #[test]
 fn the_first_view_is_named_without_quorum_while_leases_may_run() {
-    let mut cluster = Cluster::apart(options(3));
+    let mut cluster = Cluster::apart(Options {
+        wait_for_all: Some(false),
+        ..options(3)
+    });
     let (_, quorum) = cluster.listen(1);
     cluster.form(&[1, 2]);
     cluster.settle();
@@ -288,7 +291,10 @@ fn a_minority_is_told_as_soon_as_it_is_one() {
 
 #[test]
 fn nodes_that_come_are_no_reason_to_wait() {
-    let mut cluster = Cluster::apart(options(3));
+    let mut cluster = Cluster::apart(Options {
+        wait_for_all: Some(false),
+        ..options(3)
+    });
     cluster.form(&[1, 2]);
     cluster.settle();
     assert!(
@@ -353,8 +359,8 @@ fn nodes_with_quorum_do_not_wait_for_one_that_leaves_or_restarts() {
 #[test]
 fn nodes_that_restart_together_wait_for_all_that_are_absent() {
     let mut cluster = Cluster::of(options(3));
-    cluster.start(1);
-    cluster.start(2);
+    cluster.restart(1);
+    cluster.restart(2);
     cluster.form(&[1, 2]);
     cluster.settle();
     assert!(
@@ -368,8 +374,8 @@ fn nodes_that_restart_together_wait_for_all_that_are_absent() {
 #[test]
 fn a_second_ring_does_not_end_the_wait_of_restarted_nodes() {
     let mut cluster = Cluster::of(options(3));
-    cluster.start(1);
-    cluster.start(2);
+    cluster.restart(1);
+    cluster.restart(2);
     for _ in 0..2 {
         cluster.form(&[1, 2]);
         cluster.settle();

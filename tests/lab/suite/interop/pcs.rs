@@ -9,6 +9,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
     system_tests![
         [Machines(PACKAGES)] pcs_sets_up_a_cluster_changes_it_and_destroys_it,
         [Machines(PACKAGES)] pcs_changes_the_key_without_a_new_ring,
+        [Machines(PACKAGES)] the_first_wait_explains_itself_and_pcs_unblocks_it_for_good,
     ]
 }
 
@@ -51,6 +52,33 @@ fn pcs_sets_up_a_cluster_changes_it_and_destroys_it() {
     machines.run(1, "pcs cluster destroy --all");
     machines.run_on(&[1, 2], "! pgrep -x corosync");
     assert!(!machines.has_file(1, CONFIG) && !machines.has_file(2, CONFIG));
+}
+
+/// corosync has no such wait, so this one fails on it.
+fn the_first_wait_explains_itself_and_pcs_unblocks_it_for_good() {
+    let machines = with_pcsd(3);
+    machines.run(1, "pcs cluster setup test node1 node2 node3");
+    machines.run_on(&[1, 2], SHORT_ELECTION);
+    machines.run(1, "pcs cluster start node1 node2");
+    for command in [
+        "corosync-quorumtool",
+        "corosyncctl status",
+        "corosyncctl doctor",
+        "journalctl -u corosync",
+    ] {
+        let explanation = "a new cluster waits once.*start or connect node *3";
+        machines.wait(
+            1,
+            &format!("({command} || true) | tr -s ' \\n' ' ' | grep '{explanation}'"),
+        );
+    }
+    machines.wait(1, "crm_mon -1 | grep 'WITHOUT quorum'");
+
+    machines.run(1, "pcs quorum unblock --force");
+    machines.wait(2, "corosync-quorumtool");
+    machines.run(1, "pcs cluster stop node1 node2 --force");
+    machines.run_on(&[1, 2], "systemctl start corosync");
+    machines.wait(2, "corosync-quorumtool");
 }
 
 fn pcs_changes_the_key_without_a_new_ring() {

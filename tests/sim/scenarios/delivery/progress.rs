@@ -183,6 +183,8 @@ fn frames_that_one_link_loses_take_the_other_one() {
                 ..Options::default()
             },
         );
+        // Just after the start, a node may still change to its preferred link.
+        world.run_for(Duration::from_secs(5));
         let link = world.links_in_use("a", "b")[0];
         impair(&mut world, link.into(), Paths::From(0), HOPELESS);
         assert_eq!(

@@ -212,13 +212,21 @@ fn force_does_not_wait_for_the_leases_that_a_start_assumes() {
 
 #[test]
 fn nodes_that_lose_power_together_do_not_forget_the_votes_that_an_operator_has_set() {
-    assert!(!have_quorum_after_a_power_cut(false), "two of five votes");
+    assert!(
+        !have_quorum_after_a_power_cut(false, None),
+        "two of five votes"
+    );
 }
 
 #[test]
-fn nodes_that_lose_what_they_remember_would_have_quorum_beside_the_others() {
-    // The same without the stored votes: the invariant must detect two quorate sides.
-    let forgotten = std::panic::catch_unwind(|| have_quorum_after_a_power_cut(true));
+fn nodes_that_lose_their_stored_votes_wait_for_the_others() {
+    assert!(!have_quorum_after_a_power_cut(true, None));
+}
+
+#[test]
+fn with_wait_for_all_off_they_would_have_quorum_beside_the_others() {
+    // The invariant must detect two quorate sides.
+    let forgotten = std::panic::catch_unwind(|| have_quorum_after_a_power_cut(true, Some(false)));
     let said = forgotten.expect_err("two sides have quorum");
     let said = said.downcast_ref::<String>().expect("a message");
     assert!(said.contains("quorum"), "{said}");
@@ -226,9 +234,11 @@ fn nodes_that_lose_what_they_remember_would_have_quorum_beside_the_others() {
 
 /// Node a gets three of five votes and continues alone. Meanwhile b and c start again; they have
 /// two of the three votes in the configuration file.
-fn have_quorum_after_a_power_cut(forgets: bool) -> bool {
+fn have_quorum_after_a_power_cut(forgets: bool, wait_for_all: Option<bool>) -> bool {
     const ALL: [&str; 3] = ["a", "b", "c"];
-    let mut world = World::started(seed!(), ALL, options());
+    let mut options = options();
+    options.quorum.as_mut().expect("votes").wait_for_all = wait_for_all;
+    let mut world = World::started(seed!(), ALL, options);
     world.run_until_operational();
     world.run_until_quorate(&ALL, Duration::from_secs(5));
     world.set_votes("a", 3);
@@ -282,6 +292,8 @@ fn the_votes_that_are_expected_outlive_a_power_cut_of_all_nodes_however_early_it
         world.restart("c");
         world.run_until_operational();
         world.run_until_quorate(&ALL, Duration::from_secs(5));
+        // The tools show the new voter set when it is stored.
+        world.run_for(Duration::from_secs(1));
         assert!(
             !told || world.expected_votes("a") == Some(5),
             "after {wait} ms"

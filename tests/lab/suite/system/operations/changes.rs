@@ -40,7 +40,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [] a_forced_removal_gives_the_last_of_two_nodes_quorum,
         [] a_reload_that_lists_only_the_survivor_names_the_command_that_gives_quorum,
         [] a_reload_that_waits_says_for_what_and_can_be_taken_back,
-        [] a_reinstalled_node_that_a_reload_gives_the_majority_is_the_only_one_with_quorum,
+        [] a_reinstalled_node_that_a_reload_gives_the_majority_waits_for_the_others,
         [] expected_votes_that_cannot_be_reached_are_refused,
         [] a_removal_of_running_nodes_holds_across_restarts,
         [] a_removal_that_full_disks_have_not_stored_makes_no_second_quorum,
@@ -193,7 +193,7 @@ fn a_reload_that_waits_says_for_what_and_can_be_taken_back() {
     story.expect([Ring::quorate(THREE).votes(4, 4).waits(false)]);
 }
 
-fn a_reinstalled_node_that_a_reload_gives_the_majority_is_the_only_one_with_quorum() {
+fn a_reinstalled_node_that_a_reload_gives_the_majority_waits_for_the_others() {
     let mut story = Story::begin(3, &listing(THREE));
     story.kill(&[3]);
     story.wipe(&[3]);
@@ -202,8 +202,8 @@ fn a_reinstalled_node_that_a_reload_gives_the_majority_is_the_only_one_with_quor
 
     story.cut(&[1, 2], &[3]);
     story.start(&[3]);
-    story.expect([Ring::inquorate(&[1, 2]), Ring::quorate(&[3])]);
-    answer.names("gives quorum to absent node 3");
+    story.expect([Ring::quorate(&[1, 2]), Ring::inquorate(&[3])]);
+    answer.names("bring back node 3");
     story.heal();
     story.expect([Ring::quorate(THREE).votes(5, 5).waits(false)]);
 }
@@ -496,7 +496,7 @@ fn the_votes_of_a_former_cluster_do_not_count() {
     story.install_other_key(THREE);
     story.cut(&[1, 2], &[3]);
     story.start(THREE);
-    story.expect([Ring::quorate(&[1, 2]), Ring::inquorate(&[3])]);
+    story.expect([Ring::inquorate(&[1, 2]), Ring::inquorate(&[3])]);
     story.heal();
     story.expect_whole(THREE);
 }

@@ -82,7 +82,9 @@ impl Run {
     pub fn change(&mut self, node: usize) {
         let was_listed = self.listed().contains(&node);
         assert!(self.propose(node), "no node has quorum");
-        self.run_for(Duration::from_secs(4));
+        // A new node joins between these two. Its ring must not interrupt the next command.
+        self.run_for(Duration::from_secs(2));
+        self.run_for(Duration::from_secs(2));
         assert_ne!(
             self.listed().contains(&node),
             was_listed,
