@@ -70,14 +70,31 @@ impl LoadedConfig for Candidate {
 
 /// Reads this node's files again.
 pub(super) fn read(running: &Config) -> Result<Config, Checked> {
-    config::load_for_reload(&running.file, running.choice).map_err(problems)
+    config::load_for_reload(&running.file, running.choice).map_err(|found| {
+        if file_without_this_node(running).is_some() {
+            Checked::Unlisted
+        } else {
+            problems(found)
+        }
+    })
+}
+
+/// This node's file as another node would read it, if it is valid and removes this node.
+fn file_without_this_node(running: &Config) -> Option<Config> {
+    let path = &running.file;
+    let mut text = ConfigText::new(&config::text_of(path).ok()?, path).ok()?;
+    if text.lists(&running.cluster.local) {
+        return None;
+    }
+    let other = text.nodes().iter().find_map(|listed| listed.nodeid)?;
+    text.check_as(other, path.parent()?).ok()
 }
 
 /// A dry run. It checks the file that the next start would read.
 pub(crate) fn preview(running: &Config) -> Found {
     let config = match config::next_file(&running.file, running.choice) {
         Some(next) => config::load(&next).map_err(problems)?,
-        None => read(running)?,
+        None => config::load_for_reload(&running.file, running.choice).map_err(problems)?,
     };
     validate(running, config, None)
 }

@@ -76,7 +76,7 @@ pub(super) enum CheckResult {
     NoQuorum(#[serde(with = "CutText::<REFUSAL_BYTES_MAX>")] String),
     /// These listed nodes would miss a new cluster key.
     Absent(Vec<NodeId>),
-    /// The proposed file lacks this node, and none of its clients objects.
+    /// The file lacks this node. If it is proposed, none of the node's clients objects.
     AgreesToLeave,
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::{Error, ErrorKind};
 use protocol::NodeId;
 
-use crate::node::settings::ExecutiveSettings;
+use crate::node::{outbox::Requester, settings::ExecutiveSettings};
 
 /// The decision of a round, or why a request has none.
 #[derive(Debug)]
@@ -14,7 +14,9 @@ pub(super) enum ChangeOutcome {
     Applied(Box<ExecutiveSettings>),
     /// The same, but the node list lacks these members. It applies when they have left.
     Postponed(BTreeSet<NodeId>),
-    /// At least one file is not valid, or the files differ. Reasons by node.
+    /// The files of a plain reload are valid, but not the same yet. Nothing is applied.
+    FilesDiffer(BTreeMap<NodeId, Vec<String>>),
+    /// At least one node cannot use its file or the proposal. Reasons by node.
     Refused(BTreeMap<NodeId, Vec<String>>),
     /// The proposal needs more votes than the members have. `node` is the first that says so.
     NoQuorum { node: NodeId, reason: String },
@@ -31,11 +33,20 @@ impl ChangeOutcome {
         matches!(self, Self::Applied(_) | Self::Postponed(_))
     }
 
-    /// What the clients are told.
+    /// What this client is told. Configuration management edits and reloads one node after the
+    /// other through libcfg. After an error, it would never get to the last node.
+    pub(super) fn result_for(&self, client: Requester) -> Result<(), Error> {
+        match (self, client) {
+            (Self::FilesDiffer(_), Requester::Cfg(_)) => Ok(()),
+            _ => self.result(),
+        }
+    }
+
+    /// Why the change is not accepted.
     pub(super) fn result(&self) -> Result<(), Error> {
         Err(match self {
             Self::Applied(_) | Self::Postponed(_) => return Ok(()),
-            Self::Refused(reasons) => Error {
+            Self::FilesDiffer(reasons) | Self::Refused(reasons) => Error {
                 rejections: reasons
                     .iter()
                     .map(|(node, lines)| (node.get(), lines.clone()))

@@ -6,6 +6,7 @@
 //! | `config.reload_error_message` | string | all reasons for a refusal, one line each, with the node's number first |
 //! | `config.reload_error.NODEID`  | string | this node's reasons for the refusal                                    |
 //! | `config.reload_waits_for`     | string | running nodes that the new node list lacks; it applies when they stop  |
+//! | `config.reload_differs_on`    | string | members that lacked this node's file, so that nothing was applied      |
 //!
 //! The reasons exist only if the last reload was refused.
 
@@ -16,7 +17,7 @@ use ipc::message::{
     cmap::{Key, Value},
 };
 use protocol::NodeId;
-use tracing::warn;
+use tracing::{info, warn};
 
 use crate::{
     cmap::{Map, well_known},
@@ -27,6 +28,8 @@ use crate::{
 const ERROR_PREFIX: &str = "config.reload_error.";
 
 const ERROR_MESSAGE: Key = Key::constant("config.reload_error_message");
+
+const DIFFERS_ON: Key = Key::constant("config.reload_differs_on");
 
 const WAITS_FOR: Key = Key::constant("config.reload_waits_for");
 
@@ -70,6 +73,27 @@ pub(super) fn postponed(map: &mut Map, nodes: &BTreeSet<NodeId>) {
     map.set(well_known::RELOAD_STATUS, CsError::Ok as i32);
 }
 
+/// Logs and writes that these nodes lack this node's file. Clients see no start of a reload,
+/// because there is nothing to read again.
+pub(super) fn files_differ(
+    map: &mut Map,
+    nodes: &BTreeSet<NodeId>,
+    differences: &BTreeMap<NodeId, Vec<String>>,
+) {
+    for (node, lines) in differences {
+        lines.iter().for_each(|line| info!(%node, "reload: {line}"));
+    }
+    let nodes = Vec::from_iter(nodes.iter().map(ToString::to_string)).join(", ");
+    warn!(
+        nodes,
+        "reload: other nodes have a different file, so no node has applied it; reload again when \
+         all have the same one"
+    );
+    forget_reasons(map);
+    map.set(DIFFERS_ON, text(&nodes));
+    map.set(well_known::RELOAD_STATUS, CsError::Ok as i32);
+}
+
 /// Deletes what earlier reloads have written.
 pub(super) fn forget(map: &mut Map) {
     forget_reasons(map);
@@ -83,6 +107,7 @@ fn forget_reasons(map: &mut Map) {
         map.delete(key.as_str());
     }
     map.delete(ERROR_MESSAGE.as_str());
+    map.delete(DIFFERS_ON.as_str());
 }
 
 /// Truncates a text to [`TEXT_BYTES_MAX`] and replaces zero bytes, which a text in cmap cannot

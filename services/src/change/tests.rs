@@ -274,6 +274,13 @@ impl Cluster {
         self.order_at(&[1, 2, 3], Effectiveness::Certain);
     }
 
+    /// Whether a node has announced an administrator's reload since the last call.
+    fn ends_force(&mut self, number: u32) -> bool {
+        let (_, out) = self.nodes.get_mut(&number).expect("it is there");
+        !out.take(|action| matches!(action, Action::Reloaded).then_some(()))
+            .is_empty()
+    }
+
     /// Effects of a node since the last call, as text.
     fn take(&mut self, number: u32) -> Vec<String> {
         let (_, out) = self.nodes.get_mut(&number).expect("it is there");
@@ -395,14 +402,17 @@ fn a_command_gets_the_reasons_of_each_node() {
 }
 
 #[test]
-fn files_that_differ_are_refused_although_each_is_good() {
+fn valid_files_that_differ_are_not_applied_and_no_error_for_libcfg() {
     let mut cluster = Cluster::new();
     let other = |nodes, token_ms| Checked::Good(Box::new(settings(3, nodes, token_ms)));
-    for different in [other(4, 2_000), other(3, 2_001)] {
+    for different in [other(4, 2_000), other(3, 2_001), Checked::Unlisted] {
         let mut cluster = Cluster::new();
         cluster.round([good(1), good(2), different]);
         cluster.order();
-        assert_eq!(cluster.take(1), ["forget 1", "CS_ERR_INVALID_PARAM"]);
+        assert!(!cluster.ends_force(1));
+        assert_eq!(cluster.take(1), ["forget 1", "CS_OK"]);
+        assert_eq!(cluster.nodes[&1].0.differing, [node(3)].into());
+        assert_eq!(cluster.nodes[&3].0.differing, [node(1), node(2)].into());
     }
     cluster.round([good(1), good(2), other(3, 2_000)]);
     cluster.order();
@@ -584,7 +594,7 @@ fn a_node_with_a_wrong_list_removes_no_others() {
     let alone = Checked::Good(Box::new(settings(1, 1, 1_000)));
     cluster.round([alone, good(2), good(3)]);
     cluster.order();
-    assert_eq!(cluster.take(1), ["forget 1", "CS_ERR_INVALID_PARAM"]);
+    assert_eq!(cluster.take(1), ["forget 1", "CS_OK"]);
 }
 
 #[test]
@@ -733,6 +743,17 @@ fn a_key_that_a_loss_interrupts_is_not_replaced_without_the_lost_node() {
         "CS_ERR_INVALID_PARAM",
     ];
     assert_eq!(cluster.take(1), told);
+}
+
+#[test]
+fn a_key_is_not_replaced_while_a_member_is_missing_from_its_own_file() {
+    let mut cluster = Cluster::new();
+    cluster.rotate(1, false);
+    cluster.order();
+    cluster.find(3, 1, Checked::Unlisted);
+    cluster.find_good(1);
+    cluster.order();
+    assert_eq!(cluster.take(2), ["check 1 with a key", "forget 1"]);
 }
 
 #[test]

@@ -197,7 +197,7 @@ pub enum Checked {
     Good(Box<ExecutiveSettings>),
     /// Errors: one line for each, with its position in the file.
     Bad(Vec<String>),
-    /// The file that is proposed is valid, but its node list lacks this node.
+    /// The file is valid, but its node list lacks this node.
     Unlisted,
 }
 

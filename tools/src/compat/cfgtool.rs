@@ -229,7 +229,12 @@ fn reload(daemon: &Daemon) -> Result<u8, Failure> {
         }
         refused
     })?;
-    if let Some(waiting) = votes_wait_for(daemon) {
+    if let Some(nodes) = state(daemon, "config.reload_differs_on") {
+        crate::say(&format!(
+            "Not applied yet. Nodes that lack this node's file: {nodes}. Reload again when they \
+             have it."
+        ));
+    } else if let Some(waiting) = votes_wait_for(daemon) {
         crate::say(&format!(
             "The votes of the file are not in effect yet: {waiting}"
         ));

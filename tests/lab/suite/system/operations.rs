@@ -6,6 +6,7 @@ mod cfg;
 mod changes;
 mod interrupted;
 pub(crate) mod nodes;
+mod reload;
 mod upgrade;
 
 pub(crate) fn tests() -> Vec<Test> {
@@ -14,6 +15,7 @@ pub(crate) fn tests() -> Vec<Test> {
         changes::tests(),
         interrupted::tests(),
         nodes::tests(),
+        reload::tests(),
         upgrade::tests(),
     ]
     .concat()

@@ -18,8 +18,8 @@ fn one_node_is_edited_and_reloaded_before_the_other() {
     let is_applied = on_both(|flavour| {
         let machines = site::running(flavour, 2);
         machines.run(1, RAISE_TOKEN);
-        let is_applied = succeeds(&machines, 1, "corosync-cfgtool -R")
-            && happens(&machines, 1, HAS_RAISED_TOKEN);
+        assert!(succeeds(&machines, 1, "corosync-cfgtool -R"));
+        let is_applied = happens(&machines, 1, HAS_RAISED_TOKEN);
         machines.run(2, &format!("{RAISE_TOKEN} && corosync-cfgtool -R"));
         machines.wait(1, HAS_RAISED_TOKEN);
         is_applied

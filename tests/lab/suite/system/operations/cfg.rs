@@ -31,7 +31,6 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [DebianCorosync] a_good_file_on_every_node_is_applied_on_every_node,
         [DebianCorosync] a_key_that_needs_a_restart_holds_up_no_reload,
         [DebianCorosync] the_log_goes_to_another_place_after_a_reload,
-        [DebianCorosync] a_file_that_only_one_node_has_is_refused,
         [DebianCorosync] new_nodes_that_start_with_a_refused_file_are_the_only_ones_with_quorum,
         [Qdevice] nodes_that_start_with_a_file_refused_for_qdevice_found_no_cluster,
         [DebianCorosync] a_node_joins_after_a_reload_and_without_a_restart_of_the_others,
@@ -400,23 +399,6 @@ fn the_log_goes_to_another_place_after_a_reload() {
             "node {number}:\n{}",
             cluster.node(number).log()
         );
-    }
-}
-
-fn a_file_that_only_one_node_has_is_refused() {
-    let cluster = Cluster::start(ours());
-    cluster
-        .node(3)
-        .edit_config(|text| text.replace("token = 1000", "token = 1500"));
-    let (_, _, errors) = cfgtool(&cluster, 3, &["-R"]);
-    assert_eq!(
-        errors,
-        "Could not reload configuration. Error CS_ERR_INVALID_PARAM\n"
-    );
-    for number in 1..=3 {
-        cluster
-            .node(number)
-            .wait_log("totem.token is 1500 ms, but 1000 ms in the file of node 1");
     }
 }
 

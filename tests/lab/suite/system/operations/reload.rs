@@ -1,0 +1,150 @@
+//! Files that are edited by hand or by other tools, and do not take effect as they are written.
+
+use std::fs;
+
+use lab::{Cluster, Flavour, HANG, NodeNumber, Spec, eventually, sandbox, system_tests};
+
+pub(crate) fn tests() -> Vec<sandbox::Test> {
+    use sandbox::Need::DebianCorosync;
+    system_tests![
+        [DebianCorosync] a_setting_is_reloaded_on_one_node_after_the_other,
+        [] nodes_are_added_and_removed_on_one_node_after_the_other,
+        [] files_that_differ_fail_corosyncctl_and_end_no_force,
+    ]
+}
+
+fn a_setting_is_reloaded_on_one_node_after_the_other() {
+    let site = Site::start();
+    let token = "corosyncctl config get totem.token";
+    for number in ALL {
+        assert_eq!(site.succeed(1, token), "1000\n");
+        site.edit(number, "token = 1000", "token = 1500");
+        let debian = site
+            .cluster
+            .run_on(number, "/usr/sbin/corosync-cfgtool", ["-R"]);
+        assert!(debian.status.success(), "{debian:?}");
+    }
+    for number in ALL {
+        site.wait_for(number, token, "1500");
+    }
+    let history = site.succeed(1, "corosyncctl history --json");
+    assert!(!history.contains("reload_refused"), "{history}");
+}
+
+fn nodes_are_added_and_removed_on_one_node_after_the_other() {
+    let mut site = Site::start();
+    for (number, text) in [(1, "file: 2, 3."), (2, "file: 3."), (3, "Done")] {
+        site.write(number, 4, 1);
+        let said = site.succeed(number, RELOAD);
+        assert!(said.contains(text), "{said}");
+    }
+    site.write(4, 4, 1);
+    site.cluster.start_node(4);
+    site.wait_for(1, STATUS, "4 present, 4 expected");
+
+    // The removed node gets the file first, although it cannot use it.
+    for number in [4, 1, 2, 3] {
+        site.write(number, 3, 1);
+        let said = site.succeed(number, RELOAD);
+        assert_eq!(said.contains("Not applied"), number != 3, "{said}");
+    }
+    site.stop(4);
+    site.wait_for(1, STATUS, "3 of 3 nodes");
+}
+
+fn files_that_differ_fail_corosyncctl_and_end_no_force() {
+    let mut site = Site::start();
+    site.stop(3);
+    site.cluster.wait_ring(&[1, 2]);
+    site.succeed(1, "corosync-quorumtool -e 2");
+    site.wait_for(1, STATUS, "Forced:");
+    site.edit(1, "token = 1000", "token = 1500");
+    site.succeed(1, RELOAD);
+    let (has_succeeded, said) = site.run(1, "corosyncctl reload");
+    assert!(!has_succeeded && said.contains("totem.token is"), "{said}");
+    assert!(site.succeed(1, STATUS).contains("Forced:"));
+}
+
+/// Three running nodes with `config_version` 1. Two more machines are not listed.
+struct Site {
+    cluster: Cluster,
+    /// The file of each machine, with all five nodes.
+    files: Vec<String>,
+}
+
+impl Site {
+    fn start() -> Self {
+        let cluster = Cluster::new(Spec {
+            flavour: Flavour::Ours,
+            nodes: 5,
+            ..Spec::with_quorum()
+        });
+        let read = |number| fs::read_to_string(cluster.node(number).config()).expect("a file");
+        let files = (1..=5).map(read).collect();
+        let mut site = Self { cluster, files };
+        for number in ALL {
+            site.write(number, 3, 1);
+            site.cluster.start_node(number);
+        }
+        site.cluster.wait_ring(&ALL);
+        site.cluster.wait_quorum(&ALL);
+        site
+    }
+
+    /// Gives a machine a file that lists so many nodes.
+    fn write(&self, number: NodeNumber, nodes: u32, version: u32) {
+        let whole = &self.files[usize::from(number) - 1];
+        let end = whole.find(&format!("\n[[nodelist.node]]\nnodeid = {}", nodes + 1));
+        let totem = format!("[totem]\nconfig_version = {version}\n");
+        let text = whole[..end.unwrap_or(whole.len())].replace("[totem]\n", &totem);
+        self.cluster.node(number).edit_config(|_| text);
+    }
+
+    fn edit(&self, number: NodeNumber, from: &str, to: &str) {
+        self.cluster.node(number).edit_config(|text| {
+            assert!(text.contains(from), "{text}");
+            text.replace(from, to)
+        });
+    }
+
+    /// Runs one of our tools. Returns whether it succeeds, and all that it prints.
+    fn run(&self, number: NodeNumber, line: &str) -> (bool, String) {
+        let (tool, arguments) = line.split_once(' ').expect("a tool with arguments");
+        let output = self
+            .cluster
+            .run_on(number, sandbox::program(tool), arguments.split(' '));
+        let said = [output.stdout, output.stderr].concat();
+        (
+            output.status.success(),
+            String::from_utf8_lossy(&said).into_owned(),
+        )
+    }
+
+    #[track_caller]
+    fn succeed(&self, number: NodeNumber, line: &str) -> String {
+        let (has_succeeded, said) = self.run(number, line);
+        assert!(has_succeeded, "{line}: {said}");
+        said
+    }
+
+    #[track_caller]
+    fn wait_for(&self, number: NodeNumber, line: &str, text: &str) {
+        let found = eventually(HANG, || {
+            self.run(number, line).1.contains(text).then_some(())
+        });
+        assert!(
+            found.is_some(),
+            "no {text:?} in {}",
+            self.run(number, line).1
+        );
+    }
+
+    fn stop(&mut self, number: NodeNumber) {
+        self.cluster.node_mut(number).terminate();
+        self.cluster.node_mut(number).wait_end();
+    }
+}
+
+const ALL: [NodeNumber; 3] = [1, 2, 3];
+const RELOAD: &str = "corosync-cfgtool -R";
+const STATUS: &str = "corosyncctl status";
