@@ -53,6 +53,24 @@ fn information_is_one_configurations_whenever_it_is_asked_for() {
 }
 
 #[test]
+fn a_refused_reload_leaves_no_longer_lease_behind() {
+    let mut cluster = Cluster::of(options(3));
+    let service = cluster.host(1).services.votequorum.as_mut().unwrap();
+    let before = service.gate.promise_length();
+    let settings = service.votes.node().settings().clone();
+    service.expect_settings(&settings, absence_max(100));
+    assert!(service.gate.promise_length() > before);
+    for host in cluster.nodes.values_mut() {
+        let service = host.services.votequorum.as_mut().unwrap();
+        service.forget_expected_settings(&mut host.out);
+        host.collect();
+    }
+    cluster.settle();
+    let service = cluster.host(1).services.votequorum.as_ref().unwrap();
+    assert_eq!(service.gate.promise_length(), before);
+}
+
+#[test]
 fn two_operators_at_once_end_with_the_last_of_them_everywhere() {
     // Scenario 85.
     let mut cluster = Cluster::of(options(3));

@@ -10,6 +10,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [DebianCorosync] a_setting_is_reloaded_on_one_node_after_the_other,
         [] nodes_are_added_and_removed_on_one_node_after_the_other,
         [] files_that_differ_fail_corosyncctl_and_end_no_force,
+        [] a_refused_file_with_more_nodes_and_a_long_timeout_costs_no_failover,
     ]
 }
 
@@ -63,6 +64,26 @@ fn files_that_differ_fail_corosyncctl_and_end_no_force() {
     let (has_succeeded, said) = site.run(1, "corosyncctl reload");
     assert!(!has_succeeded && said.contains("totem.token is"), "{said}");
     assert!(site.succeed(1, STATUS).contains("Forced:"));
+}
+
+fn a_refused_file_with_more_nodes_and_a_long_timeout_costs_no_failover() {
+    let mut site = Site::start();
+    for number in ALL {
+        site.write(number, 5, 2);
+        site.edit(number, "token = 1000", "token = 300000");
+    }
+    site.edit(3, "nodeid = 5", "nodeid = 4");
+    let (has_succeeded, said) = site.run(1, RELOAD);
+    assert!(!has_succeeded && !said.contains("node 1:"), "{said}");
+    for number in ALL {
+        site.write(number, 3, 1);
+    }
+    site.succeed(1, "corosyncctl quorum what-if --lost 3");
+    // The others wait for the lease of a silent node.
+    site.cluster.network().cut(&[1, 2], &[3]);
+    site.cluster.wait_ring(&[1, 2]);
+    site.wait_for(1, STATUS, "2 of 3 nodes");
+    site.cluster.wait_quorum(&[1, 2]);
 }
 
 /// Three running nodes with `config_version` 1. Two more machines are not listed.
