@@ -151,11 +151,10 @@ fn unexplained(timeline: &Timeline<'_>, span: &Span<'_>, incidents: &mut Vec<Inc
     incidents.len() - 1
 }
 
-/// A reload ends force, and even a refused file can cost quorum.
+/// A reload ends force.
 fn follows_reload(timeline: &Timeline<'_>, span: &Span<'_>) -> bool {
     let Span { row, .. } = span;
-    let kinds = [Kind::Reloaded, Kind::ReloadRefused].into_iter();
-    let mut reloads = kinds.flat_map(|kind| timeline.rows_of(row.node, kind));
+    let mut reloads = timeline.rows_of(row.node, Kind::Reloaded);
     row.kind() == Kind::QuorumLost && reloads.any(|reload| (reload.at - row.at).abs() < SLACK)
 }
 

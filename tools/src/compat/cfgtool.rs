@@ -220,10 +220,6 @@ fn reload(daemon: &Daemon) -> Result<u8, Failure> {
                 let refusals = daemon.cmap().and_then(|map| last_reload::refusals(&map));
                 let reasons = list_rejections(&refusals.unwrap_or_default());
                 refused.message += format!("\n{reasons}").trim_end();
-                // Even a refused file can cost quorum.
-                if let Some(waiting) = votes_wait_for(daemon) {
-                    refused.message += &format!("\nWaiting: {waiting}");
-                }
             }
             _ => {}
         }

@@ -182,16 +182,7 @@ pub(super) fn reload(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
         let unknown =
             "some nodes may have applied their configuration: run `corosyncctl reload` again";
         let rejected = "a node rejected its configuration";
-        let is_answer = matches!(error, ClientError::Daemon(_));
-        let failed = tell_failure(daemon, error, rejected, unknown, as_json);
-        // Even a refused file can cost quorum.
-        if is_answer
-            && let Ok(state) = daemon.admin().node()
-            && let Some(obstacle) = state.quorum.and_then(|quorum| quorum.obstacle)
-        {
-            crate::say(&format!("corosyncctl: waiting: {obstacle}"));
-        }
-        return failed;
+        return tell_failure(daemon, error, rejected, unknown, as_json);
     }
     let done = if daemon.admin().node()?.removal_waits_for.is_empty() {
         "applied"
