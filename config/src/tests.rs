@@ -223,6 +223,7 @@ pub(crate) fn executive(config: &Config) -> ExecutiveSettings {
         links,
         quorum,
         arbiters,
+        config_version: config.version(),
         common_values: crate::common_values(&config.executive),
         addresses: config.cluster.local.addresses.clone(),
         accounts: Accounts {

@@ -17,6 +17,7 @@ pub(crate) fn of(config: &Config) -> ExecutiveSettings {
         links,
         quorum,
         arbiters,
+        config_version: config.version(),
         common_values: config::common_values(&config.executive),
         addresses: config.cluster.local.addresses.clone(),
         accounts: Accounts {

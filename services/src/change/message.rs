@@ -34,9 +34,13 @@ pub(super) enum ChangeMessage {
         round: RoundId,
         /// Whether the sender can apply its configuration.
         result: CheckResult,
+        /// The `config_version` of that configuration; 0 if it is not valid.
+        version: u64,
     },
     /// The sender's state has changed.
     State(MemberState),
+    /// A reload that applies only if all files have this `config_version`.
+    Retry(u64),
 }
 
 /// What a member uses, and what it has on its disk.
@@ -60,7 +64,8 @@ pub(super) struct RoundId {
     pub(super) ring: RingId,
     /// The node that sent the request.
     pub(super) by: NodeId,
-    /// That node's counter of requests.
+    /// That node's counter of requests. All retries have 0, which is enough because a round ends
+    /// only when no result is left in transit.
     pub(super) number: u64,
 }
 
@@ -163,7 +168,11 @@ mod tests {
             by: node(5),
             number: 6,
         };
-        ChangeMessage::CheckResult { round, result }
+        ChangeMessage::CheckResult {
+            round,
+            result,
+            version: 8,
+        }
     }
 
     fn examples() -> Vec<(ChangeMessage, Vec<u8>)> {
@@ -199,7 +208,7 @@ mod tests {
             values: [("a".to_owned(), api::SettingValue::Boolean(true))].into(),
         };
         let asks = |proposal, rest: &[u8]| (request(proposal), [&[9, 0, 9], rest].concat());
-        let says = |it, rest: &[u8]| (result(it), [&[9, 1, 2, 3, 4, 5, 6], rest].concat());
+        let says = |it, rest: &[u8]| (result(it), [&[9, 1, 2, 3, 4, 5, 6], rest, &[8]].concat());
         vec![
             asks(None, b"\x00"),
             asks(Some(Proposal::Key(key)), b"\x01\x00\x03key\x01"),
@@ -216,6 +225,7 @@ mod tests {
             says(CheckResult::NoQuorum("why".into()), b"\x02\x03why"),
             says(CheckResult::Absent(vec![node(7)]), b"\x03\x01\x07"),
             says(CheckResult::AgreesToLeave, b"\x04"),
+            (ChangeMessage::Retry(7), vec![9, 3, 7]),
             (
                 ChangeMessage::State(state),
                 vec![9, 2, 1, 2, 3, 4, 5, 6, 7, 1, 8, 1, 9, 10, 11, 12, 13],

@@ -17,6 +17,7 @@ use crate::{
 };
 
 mod reports;
+mod retry;
 
 const ASKER: ClientId = ClientId(7);
 const OTHER: ClientId = ClientId(8);
@@ -69,6 +70,7 @@ fn settings(node_number: u32, nodes: u32, token_ms: u64) -> ExecutiveSettings {
     let address = SocketAddr::new(ip(&format!("10.0.0.{node_number}")), 5405);
     let token = api::SettingValue::Time(ring.token_timeout);
     ExecutiveSettings {
+        config_version: 0,
         common_values: [("totem.token".to_owned(), token)].into(),
         ring,
         links,

@@ -60,6 +60,7 @@ pub fn settings(node: u32, nodes: u32) -> ExecutiveSettings {
         links,
         quorum: None,
         // The simulator fills them in from the table of keys.
+        config_version: 0,
         common_values: Default::default(),
         arbiters: Default::default(),
         addresses,

@@ -32,6 +32,8 @@ pub struct ExecutiveSettings {
     /// The values of the keys that must be equal on all nodes, from `config::common_values`. The
     /// node only compares them with those of its peers.
     pub common_values: BTreeMap<String, SettingValue>,
+    /// `totem.config_version`; 0 without one. It may differ between the nodes.
+    pub config_version: u64,
     /// The addresses at which the other nodes reach this one. `links` has the peers' addresses.
     pub addresses: Addresses,
     /// Users and groups of this machine that need no `uidgid` section.

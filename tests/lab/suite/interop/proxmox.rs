@@ -1,5 +1,5 @@
-//! Changes of the configuration as Proxmox makes them: every node writes the same new
-//! `corosync.conf` and then asks for a reload, all at the same moment. They run on our daemon, or
+//! Configuration files in the form that Proxmox gives them, reloaded by all nodes at the same moment.
+//! Proxmox itself reloads on one node only: see `system::operations::reload`. They run on our daemon, or
 //! with `DEBIAN_COROSYNC=1` in the environment on Debian's corosync, which checks the test itself.
 
 use std::{env, time::Duration};

@@ -210,6 +210,7 @@ pub fn settings(options: &Options, nodes: &[&Identity], index: usize) -> Executi
         arbiters,
         addresses,
         accounts,
+        config_version: 0,
         common_values: Default::default(),
     })
 }

@@ -1,6 +1,6 @@
 //! Files that are edited by hand or by other tools, and do not take effect as they are written.
 
-use std::fs;
+use std::{fs, time::Duration};
 
 use lab::{Cluster, Flavour, HANG, NodeNumber, Spec, eventually, sandbox, system_tests};
 
@@ -11,6 +11,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [] nodes_are_added_and_removed_on_one_node_after_the_other,
         [] files_that_differ_fail_corosyncctl_and_end_no_force,
         [] a_refused_file_with_more_nodes_and_a_long_timeout_costs_no_failover,
+        [] one_reload_is_enough_although_the_file_arrives_later,
     ]
 }
 
@@ -84,6 +85,31 @@ fn a_refused_file_with_more_nodes_and_a_long_timeout_costs_no_failover() {
     site.cluster.wait_ring(&[1, 2]);
     site.wait_for(1, STATUS, "2 of 3 nodes");
     site.cluster.wait_quorum(&[1, 2]);
+}
+
+/// As `pvecm add` while pmxcfs lags on two nodes.
+fn one_reload_is_enough_although_the_file_arrives_later() {
+    let mut site = Site::start();
+    site.write(1, 4, 2);
+    site.succeed(1, RELOAD);
+    site.write(4, 4, 2);
+    site.cluster.start_node(4);
+    site.cluster.node(2).wait_log("no node has applied it");
+    let lines = || site.cluster.node(2).log().matches("reload: ").count();
+    let before = lines();
+    let more = eventually(Duration::from_secs(5), || (lines() > before).then_some(()));
+    assert!(more.is_none(), "{}", site.cluster.node(2).log());
+    site.write(2, 4, 2);
+    site.write(3, 4, 2);
+    site.wait_for(3, STATUS, "4 present, 4 expected");
+
+    // Only the version changes.
+    site.write(1, 4, 3);
+    site.succeed(1, RELOAD);
+    for number in 2..=4 {
+        site.write(number, 4, 3);
+    }
+    site.wait_for(3, "corosyncctl config get totem.config_version", "3\n");
 }
 
 /// Three running nodes with `config_version` 1. Two more machines are not listed.

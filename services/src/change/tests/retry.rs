@@ -1,0 +1,85 @@
+//! Node 1 reloads version 2 of the file, which node 3 does not have yet.
+
+use super::*;
+
+/// Version 1 lists three nodes, and later ones `nodes`.
+fn files(versions: [u64; 3], nodes: u32) -> [Checked; 3] {
+    [1, 2, 3].map(|number| {
+        let config_version = versions[number as usize - 1];
+        let nodes = if config_version == 1 { 3 } else { nodes };
+        Checked::Good(Box::new(ExecutiveSettings {
+            config_version,
+            ..settings(number, nodes, 1_000)
+        }))
+    })
+}
+
+fn lagging(nodes: u32) -> Cluster {
+    let mut cluster = Cluster::new();
+    cluster.round(files([2, 2, 1], nodes));
+    cluster.order();
+    assert_eq!(cluster.take(1)[1], "CS_OK");
+    cluster.take(3);
+    cluster
+}
+
+/// Runs the next timer of node 1, if it has one. Returns whether node 3 applies a file.
+fn retry(cluster: &mut Cluster, check: u64, found: [Checked; 3]) -> Option<bool> {
+    let now = cluster.nodes[&1].0.poll_timeout()?;
+    cluster.now = now;
+    cluster.with(1, |changes, out| {
+        changes.handle_timeout(now, &mut Map::default(), out)
+    });
+    cluster.order();
+    for (number, checked) in (1..).zip(found) {
+        cluster.find(number, check, checked);
+    }
+    cluster.order();
+    Some(cluster.take(3).contains(&format!("apply {check}")))
+}
+
+#[test]
+fn the_file_applies_when_it_arrives_and_force_ends_once() {
+    for nodes in [3, 4] {
+        let mut cluster = lagging(nodes);
+        assert_eq!(retry(&mut cluster, 2, files([2, 2, 1], nodes)), Some(false));
+        assert_eq!(cluster.ends_force(1), nodes == 3);
+        assert_eq!(retry(&mut cluster, 3, files([2; 3], nodes)), Some(true));
+        assert_eq!(cluster.ends_force(1), nodes == 4);
+        assert_eq!(cluster.nodes[&1].0.poll_timeout(), None);
+    }
+}
+
+#[test]
+fn retries_end_after_a_minute() {
+    let mut cluster = lagging(4);
+    for check in 2..100 {
+        assert_ne!(retry(&mut cluster, check, files([2, 2, 1], 4)), Some(true));
+    }
+    assert_eq!(cluster.now, at(62_000));
+}
+
+#[test]
+fn a_retry_applies_no_other_version() {
+    for version in [1, 3] {
+        let mut cluster = lagging(4);
+        assert_eq!(retry(&mut cluster, 2, files([version; 3], 4)), Some(false));
+        assert!(!cluster.ends_force(1));
+        assert_eq!(cluster.nodes[&1].0.poll_timeout(), None);
+    }
+}
+
+#[test]
+fn a_command_that_has_failed_is_not_retried() {
+    let mut cluster = Cluster::new();
+    cluster.with(1, |changes, out| {
+        changes.reload(at(0), Some(COMMAND.into()), out)
+    });
+    cluster.order();
+    for (number, checked) in (1..).zip(files([2, 2, 1], 4)) {
+        cluster.find(number, 1, checked);
+    }
+    cluster.order();
+    assert_eq!(cluster.take(1)[2], "CS_ERR_INVALID_PARAM");
+    assert_eq!(cluster.nodes[&1].0.poll_timeout(), None);
+}
