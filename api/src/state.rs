@@ -41,6 +41,8 @@ pub struct NodeState {
     /// Nodes that were removed from the node list but still run. The new list applies when they
     /// have stopped.
     pub removal_waits_for: Vec<u32>,
+    /// The members that lacked this node's file at the last reload, so that nothing was applied.
+    pub reload_differs_on: Vec<u32>,
     /// The use of the kernel's DLM.
     pub dlm: Dlm,
     /// A local client, such as pacemaker, has asked to approve a shutdown.

@@ -95,6 +95,15 @@ impl Client {
         self.request(Method::GET, "/v1/node", Vec::new(), self.timeout)
     }
 
+    /// This node's files, compared with the configuration in use. `None`: the check has taken more
+    /// than half a second.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub fn files(&self) -> Result<Option<Files>, ClientError> {
+        self.request(Method::GET, "/v1/files", Vec::new(), self.timeout)
+    }
+
     /// The states of all members, each with a test of its disk and a check of its files. With
     /// `since_ms`, their events are the history from that Unix time in milliseconds on. A silent
     /// member delays the answer by two seconds for each 16 members, and is then

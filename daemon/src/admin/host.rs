@@ -110,7 +110,9 @@ impl Host {
         let state_dir = self.state_dir.clone();
         let running = reload.running().clone();
         // That thread may hang without keeping descriptors that the next daemon needs.
-        store.run(move || drop(disk.send(check_disk(&state_dir))));
+        if !disk.is_closed() {
+            store.run(move || drop(disk.send(check_disk(&state_dir))));
+        }
         self.checks
             .run(move || drop(files.send(check_files(&running))));
     }

@@ -178,6 +178,17 @@ impl Queries {
         state
     }
 
+    /// Checks only this node's files. `None`: that has not ended in time.
+    pub(super) async fn own_files(&self) -> Option<Files> {
+        let check = async {
+            let _turn = self.checked.lock().await;
+            // Without a receiver, the disk is not tested.
+            let disk = oneshot::channel().0;
+            self.main_loop.call(|files| Call::Check(disk, files)).await
+        };
+        timeout(CHECK_MAX, check).await.ok()?.ok()
+    }
+
     /// The results of checks that start after this call. Questions that come during one round share
     /// the next.
     async fn check(&self) -> CheckResults {

@@ -107,6 +107,7 @@ impl Routes {
         }
         match target(request) {
             ("GET", "/v1/node") => Ok(Answer::json(&self.main_loop.state().await?.0)),
+            ("GET", "/v1/files") => Ok(Answer::json(&self.members.own_files().await)),
             ("GET", "/v1/members") => {
                 self.members
                     .clone()
@@ -155,8 +156,8 @@ impl Routes {
     pub(super) async fn route_public(&self, request: &Parts) -> Result<Answer, Error> {
         let ("GET", path @ ("/metrics" | "/health")) = target(request) else {
             let text = "no such request: GET /metrics or /health; on the Unix socket also \
-                        /v1/node, /v1/members, /v1/history, /v1/claims or /v1/config/KEY, and \
-                        POST /v1/commands or /v1/session";
+                        /v1/node, /v1/members, /v1/history, /v1/claims, /v1/files \
+                        or /v1/config/KEY, and POST /v1/commands or /v1/session";
             return Err(Error::new(ErrorKind::NotFound, text));
         };
         let mut public = self.public.lock().await;

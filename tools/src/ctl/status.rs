@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::{
     Exit, arbiter, exit,
     facts::{Scope, gather},
-    findings::{age, count, headlines, waits_for},
+    findings::{age, count, headlines, labels, waits_for},
     print,
     style::{Span, Text, Tone, plain},
 };
@@ -38,7 +38,11 @@ pub(super) struct Status {
 }
 
 pub(super) fn run(options: &Options, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
-    let status = take(daemon)?;
+    let mut status = take(daemon)?;
+    if !status.is_original {
+        // The rest is useful without this.
+        status.state.host.files = daemon.admin().files().ok().flatten();
+    }
     let state = &status.state;
     let mut text = Text::default();
     let mut rows = summary(state);
@@ -243,6 +247,17 @@ pub(super) fn arbiters(device: &Device) -> impl Iterator<Item = Span> {
 fn configuration(state: &NodeState) -> Vec<Vec<Span>> {
     let config = &state.host.config;
     let mut rows = vec![field("Config", plain(&config.file))];
+    if let Some(files) = &state.host.files
+        && let Some(first) = files.errors.first().or(files.changes.first())
+    {
+        let text = format!("not applied: {first}");
+        rows.push(field("File", Tone::Warning.of(text)));
+    }
+    if !state.reload_differs_on.is_empty() {
+        let nodes = labels(state, &state.reload_differs_on).join(", ");
+        let text = format!("the last one applied nothing: the file differed on {nodes}");
+        rows.push(field("Reload", Tone::Warning.of(text)));
+    }
     if !state.removal_waits_for.is_empty() {
         rows.push(field(
             "Reload",

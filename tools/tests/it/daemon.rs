@@ -311,6 +311,7 @@ fn serve_admin(instance: &str) -> Arc<Mutex<Served>> {
             let (mut served, mut status) = (shared.lock().expect("no panic"), "200 OK");
             let body = match head.split(' ').nth(1).unwrap_or_default() {
                 "/v1/node" => serde_json::to_string(&served.members.local),
+                "/v1/files" => serde_json::to_string(&served.members.local.host.files),
                 "/v1/commands" => {
                     let command = serde_json::Deserializer::from_reader(reader)
                         .into_iter()

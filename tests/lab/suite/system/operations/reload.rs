@@ -12,6 +12,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [] files_that_differ_fail_corosyncctl_and_end_no_force,
         [] a_refused_file_with_more_nodes_and_a_long_timeout_costs_no_failover,
         [] one_reload_is_enough_although_the_file_arrives_later,
+        [] status_shows_a_file_that_is_not_applied,
     ]
 }
 
@@ -110,6 +111,18 @@ fn one_reload_is_enough_although_the_file_arrives_later() {
         site.write(number, 4, 3);
     }
     site.wait_for(3, "corosyncctl config get totem.config_version", "3\n");
+}
+
+fn status_shows_a_file_that_is_not_applied() {
+    let site = Site::start();
+    site.edit(1, "token = 1000", "token = 1500");
+    site.wait_for(1, STATUS, "not applied: totem.");
+    site.succeed(1, RELOAD);
+    site.wait_for(2, STATUS, "the file differed on node 1");
+    site.write(1, 3, 1);
+    site.succeed(1, RELOAD);
+    let said = site.succeed(1, STATUS);
+    assert!(!said.contains("applied"), "{said}");
 }
 
 /// Three running nodes with `config_version` 1. Two more machines are not listed.
