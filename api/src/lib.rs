@@ -52,6 +52,7 @@ mod event_text;
 mod history;
 mod host;
 mod network;
+mod prediction;
 mod rights;
 mod ring_id;
 mod session;
@@ -65,7 +66,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     cause::*, command::*, dlm::*, event::*, event_text::*, history::*, host::*, network::*,
-    rights::*, ring_id::*, session::*, setting_value::*, state::*, time::*,
+    prediction::*, rights::*, ring_id::*, session::*, setting_value::*, state::*, time::*,
 };
 
 /// The name of the API's abstract Unix socket. `instance` is `system.ipc_instance`.

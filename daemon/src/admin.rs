@@ -30,8 +30,8 @@ use api::{Command, Disk, Error, ErrorKind, Files, NodeState, SessionEvent};
 use bytes::Bytes;
 use config::Config;
 use services::executive::{
-    Access, Answers, Asked, ClaimList, ClientProcess, CommandId, Question, Right, SessionId,
-    SessionInput, SessionOpening,
+    Access, Answers, Asked, ClaimList, ClientProcess, CommandId, Question, QuorumPredictor, Right,
+    SessionId, SessionInput, SessionOpening,
 };
 use tokio::{
     runtime::{Handle, Runtime},
@@ -59,6 +59,8 @@ pub(crate) enum Call {
     Answer(Asked, Bytes),
     /// Look up the value of a configuration key.
     Setting(String, oneshot::Sender<Option<String>>),
+    /// Copy the votes, if there is a quorum provider.
+    Votes(oneshot::Sender<Option<QuorumPredictor>>),
     /// Run a command of this process.
     Command(ClientProcess, Command, Outcome),
     /// Open a session.

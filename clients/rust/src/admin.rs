@@ -140,6 +140,18 @@ impl Client {
         )
     }
 
+    /// What the daemon's quorum rule says about a scenario. This changes nothing.
+    ///
+    /// # Errors
+    /// See [`ClientError`]. It is refused without a quorum provider.
+    pub fn predict_quorum(
+        &self,
+        scenario: &QuorumScenario,
+    ) -> Result<QuorumPrediction, ClientError> {
+        let body = serde_json::to_vec(scenario).map_err(failed)?;
+        self.request(Method::POST, "/v1/quorum", body, self.timeout)
+    }
+
     /// Runs a command, and waits for its outcome. While the daemon is [busy](ErrorKind::Busy), the
     /// command is repeated until the client's timeout.
     ///

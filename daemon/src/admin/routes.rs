@@ -129,6 +129,7 @@ impl Routes {
                         .await?,
                 ))
             }
+            ("POST", "/v1/quorum") => self.predict_quorum(&body).await,
             ("POST", "/v1/commands") => {
                 let command = command(&body).map_err(|error| {
                     Error::new(
@@ -152,12 +153,23 @@ impl Routes {
         }
     }
 
+    async fn predict_quorum(&self, body: &[u8]) -> Result<Answer, Error> {
+        let scenario = serde_json::from_slice(body).map_err(|error| {
+            Error::new(ErrorKind::BadRequest, format!("invalid scenario: {error}"))
+        })?;
+        let Some(predictor) = self.main_loop.call(Call::Votes).await? else {
+            let text = "no quorum provider is configured, so every partition counts as quorate";
+            return Err(Error::new(ErrorKind::Refused, text));
+        };
+        Ok(Answer::json(&predictor.predict(&scenario)?))
+    }
+
     /// Answers anybody.
     pub(super) async fn route_public(&self, request: &Parts) -> Result<Answer, Error> {
         let ("GET", path @ ("/metrics" | "/health")) = target(request) else {
             let text = "no such request: GET /metrics or /health; on the Unix socket also \
                         /v1/node, /v1/members, /v1/history, /v1/claims, /v1/files \
-                        or /v1/config/KEY, and POST /v1/commands or /v1/session";
+                        or /v1/config/KEY, and POST /v1/commands, /v1/quorum or /v1/session";
             return Err(Error::new(ErrorKind::NotFound, text));
         };
         let mut public = self.public.lock().await;

@@ -355,6 +355,7 @@ impl<'a> Executor<'a> {
                 self.io.admin.asker = Some(reply);
                 self.node.ask_members(now, question);
             }
+            Call::Votes(reply) => drop(reply.send(self.node.quorum_predictor())),
             Call::Setting(key, reply) => drop(reply.send(self.node.setting(&key))),
             Call::Command(process, command, outcome) => {
                 if let Some(id) = self.io.admin.begin(outcome) {

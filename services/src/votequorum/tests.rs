@@ -3,6 +3,7 @@
 mod device;
 mod messages;
 mod operators;
+mod predictions;
 mod records;
 mod stuck;
 mod views;

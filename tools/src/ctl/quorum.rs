@@ -2,9 +2,8 @@
 
 use std::{collections::BTreeSet, fmt::Write};
 
-use corosync_client::admin::{NodeState, Quorum, QuorumCause, Wait};
+use corosync_client::admin::{NodeState, PartitionVerdict, Quorum, Wait};
 use serde::Serialize;
-use votes::Verdict;
 
 use super::{
     Exit, exit,
@@ -12,7 +11,7 @@ use super::{
     print,
     status::{arbiters, device, field, quorum_rows},
     style::{Text, Tone, plain},
-    what_if::{self, Assumption, Change, Explanation, Outcome, Part, WhatIf},
+    what_if::{self, Explanation, Outcome, WhatIf},
 };
 use crate::{Failure, join, local_daemon::Daemon};
 
@@ -27,46 +26,9 @@ struct Explained<'a> {
     device_would_suffice: bool,
 }
 
-/// The output of `what-if --json`.
-#[derive(Serialize)]
-struct Predicted<'a> {
-    rest: Counted<'a>,
-    lost: Option<Counted<'a>>,
-    changes_later_by: Option<&'static str>,
-    assumptions: &'a [Assumption],
-}
-
-/// A partition there, with the names of [`Quorum`].
-#[derive(Serialize)]
-struct Counted<'a> {
-    members: &'a [u32],
-    quorate: bool,
-    total: u32,
-    expected: u32,
-    needed: u32,
-    cause: QuorumCause,
-    reason: String,
-    device_decides: bool,
-}
-
-impl<'a> From<&'a Part> for Counted<'a> {
-    fn from(Part { members, verdict }: &'a Part) -> Self {
-        Self {
-            members,
-            quorate: verdict.is_quorate(),
-            total: verdict.total,
-            expected: verdict.expected,
-            needed: verdict.quorum,
-            cause: verdict.reason.cause(),
-            reason: verdict.reason.to_string(),
-            device_decides: verdict.device_decides,
-        }
-    }
-}
-
 pub(super) fn explain(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     let state = daemon.admin().node()?;
-    let explanation = what_if::explain(&state)?;
+    let explanation = what_if::explain(&daemon.admin(), &state)?;
     let explained = Explained {
         quorate: state.view.is_quorate,
         quorum: state.quorum.as_ref(),
@@ -81,21 +43,15 @@ pub(super) fn explain(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
 
 pub(super) fn what_if(options: &WhatIf, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     let state = daemon.admin().node()?;
-    let outcome = what_if::what_if(&state, &Change::new(&state, options)?)?;
-    let predicted = Predicted {
-        rest: (&outcome.rest).into(),
-        lost: outcome.lost.as_ref().map(Counted::from),
-        changes_later_by: outcome.later,
-        assumptions: &outcome.assumptions,
-    };
-    print(as_json, &predicted, &outcome_text(&state, &outcome))?;
-    Ok(exit(predicted.rest.quorate))
+    let outcome = what_if::what_if(&daemon.admin(), &state, &options.scenario(&state)?)?;
+    print(as_json, &outcome, &outcome_text(&state, &outcome))?;
+    Ok(exit(outcome.rest.quorate))
 }
 
 fn explanation_text(state: &NodeState, explanation: &Explanation) -> String {
     let mut text = Text::default();
     let mut rows = quorum_rows(state);
-    let Some((quorum, verdict)) = state.quorum.as_ref().zip(explanation.verdict) else {
+    let Some((quorum, verdict)) = state.quorum.as_ref().zip(explanation.verdict.as_ref()) else {
         rows.push(field(
             "Why",
             plain("no quorum provider is configured, so every partition counts as quorate"),
@@ -172,7 +128,7 @@ fn explanation_text(state: &NodeState, explanation: &Explanation) -> String {
         state.ring.waits_for,
         Some(Wait::Start { .. } | Wait::Device | Wait::Leases { .. })
     );
-    if !verdict.is_quorate() || !state.view.is_quorate && !is_pending {
+    if !verdict.quorate || !state.view.is_quorate && !is_pending {
         let _ = writeln!(out, "\n{}", whose_return(state, explanation));
         let is_heard = |(&id, node): (&u32, &api::Node)| {
             !state.is_member(id) && (node.run.is_some() || node.down == Some(api::PeerLoss::OneWay))
@@ -198,7 +154,7 @@ fn outcome_text(state: &NodeState, outcome: &Outcome) -> String {
             "Lost nodes, if they are only partitioned",
             lost,
         );
-        if outcome.rest.verdict.is_quorate() && lost.verdict.is_quorate() {
+        if outcome.rest.quorate && lost.quorate {
             let _ = writeln!(
                 out,
                 "\nBoth partitions would have quorum (split brain): only fencing prevents them \
@@ -241,29 +197,21 @@ fn whose_return(state: &NodeState, explanation: &Explanation) -> String {
     )
 }
 
-fn part(out: &mut String, state: &NodeState, title: &str, part: &Part) {
+fn part(out: &mut String, state: &NodeState, title: &str, part: &PartitionVerdict) {
     let names = labels(state, &part.members);
     let _ = writeln!(out, "{title}: {}", names.join(", "));
-    line(
-        out,
-        "  Quorate",
-        if part.verdict.is_quorate() {
-            "yes"
-        } else {
-            "no"
-        },
-    );
-    line(out, "  Why", &part.verdict.reason.to_string());
-    line(out, "  Votes", &counted(part.verdict));
-    if part.verdict.device_decides {
+    line(out, "  Quorate", if part.quorate { "yes" } else { "no" });
+    line(out, "  Why", &part.reason);
+    line(out, "  Votes", &counted(part));
+    if part.device_decides {
         line(out, "  Device", "its vote would give quorum");
     }
 }
 
-fn counted(verdict: Verdict) -> String {
+fn counted(verdict: &PartitionVerdict) -> String {
     format!(
         "{} present, {} expected, {} needed",
-        verdict.total, verdict.expected, verdict.quorum
+        verdict.total, verdict.expected, verdict.needed
     )
 }
 

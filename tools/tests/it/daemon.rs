@@ -312,6 +312,12 @@ fn serve_admin(instance: &str) -> Arc<Mutex<Served>> {
             let body = match head.split(' ').nth(1).unwrap_or_default() {
                 "/v1/node" => serde_json::to_string(&served.members.local),
                 "/v1/files" => serde_json::to_string(&served.members.local.host.files),
+                "/v1/quorum" => {
+                    let scenario = serde_json::Deserializer::from_reader(reader)
+                        .into_iter()
+                        .next();
+                    serde_json::to_string(&prediction(&scenario.expect("a body").expect("JSON")))
+                }
                 "/v1/commands" => {
                     let command = serde_json::Deserializer::from_reader(reader)
                         .into_iter()
@@ -339,6 +345,27 @@ fn serve_admin(instance: &str) -> Arc<Mutex<Served>> {
         }
     });
     served
+}
+
+/// A plain majority of the three nodes.
+fn prediction(scenario: &api::QuorumScenario) -> api::QuorumPrediction {
+    let count = |members: Vec<u32>| api::PartitionVerdict {
+        quorate: members.len() > 1,
+        cause: if members.len() > 1 {
+            api::QuorumCause::Majority
+        } else {
+            api::QuorumCause::VotesMissing
+        },
+        members,
+        ..api::PartitionVerdict::default()
+    };
+    let nodes = [1, 2].iter().chain(&scenario.back).copied();
+    let (lost, rest): (Vec<u32>, _) = nodes.partition(|node| scenario.lost.contains(node));
+    api::QuorumPrediction {
+        rest: count(rest),
+        lost: (!lost.is_empty()).then(|| count(lost)),
+        ..api::QuorumPrediction::default()
+    }
 }
 
 /// The state of a member.

@@ -13,6 +13,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [] a_refused_file_with_more_nodes_and_a_long_timeout_costs_no_failover,
         [] one_reload_is_enough_although_the_file_arrives_later,
         [] status_shows_a_file_that_is_not_applied,
+        [] what_if_knows_that_restarted_nodes_need_quorum_by_their_file,
     ]
 }
 
@@ -123,6 +124,28 @@ fn status_shows_a_file_that_is_not_applied() {
     site.succeed(1, RELOAD);
     let said = site.succeed(1, STATUS);
     assert!(!said.contains("applied"), "{said}");
+}
+
+fn what_if_knows_that_restarted_nodes_need_quorum_by_their_file() {
+    let mut site = Site::start();
+    for number in ALL {
+        site.stop(number);
+        site.write(number, 5, 1);
+    }
+    site.cluster.start_node(1);
+    site.cluster.wait_ring(&[1]);
+    site.wait_for(1, "corosyncctl quorum explain", "No single node would");
+    for (number, is_enough) in [(2, false), (3, true)] {
+        let question = format!("corosyncctl quorum what-if --back {number}");
+        let (is_predicted, said) = site.run(1, &question);
+        assert_eq!(is_predicted, is_enough, "{said}");
+        site.cluster.start_node(number);
+        site.cluster.wait_ring(&ALL[..usize::from(number)]);
+        for name in ["Why:", "Votes:"] {
+            let line = said.lines().find_map(|it| it.trim().strip_prefix(name));
+            site.wait_for(1, "corosyncctl quorum explain", line.expect(name).trim());
+        }
+    }
 }
 
 /// Three running nodes with `config_version` 1. Two more machines are not listed.
