@@ -148,6 +148,8 @@ causes! {
     WithoutVote "without_vote" => Other
     /// A node of a pair can gain quorum alone when it starts.
     NoWaitForAll "no_wait_for_all" => Setup
+    /// Keys of the section `quorum` are ignored, because an absent node is still listed.
+    StillListed "still_listed" => Other
     /// Clients wait for locks that cannot be granted.
     LocksBlocked "locks_blocked" => Other
     /// A client was disconnected.

@@ -29,6 +29,7 @@ pub(super) fn check(
     }
     if let Some(quorum) = &local.quorum {
         hidden_weaknesses(timeline, quorum, found);
+        still_listed(timeline.local, quorum, found);
         let has_exited = |node| {
             let mut exits = known.iter().filter(|it| it.cause.class() == Class::Exit);
             exits.any(|it| it.involves(node))
@@ -122,6 +123,38 @@ fn hidden_weaknesses(timeline: &Timeline<'_>, quorum: &Quorum, found: &mut Found
         );
         found
             .add(Warning, Cause::NoWaitForAll, [], text)
+            .remedy(Configure, fix);
+    }
+}
+
+/// `crm cluster remove` can leave the node in the list, and only write the keys for a smaller cluster.
+fn still_listed(local: &NodeState, quorum: &Quorum, found: &mut Found) {
+    let mut absent = absent(local);
+    absent.retain(|node| !local.nodes[node].is_removed);
+    let Some(files) = &local.host.files else {
+        return;
+    };
+    let number = |key: &str| files.loaded.get(key)?.parse::<u64>().ok();
+    let listed = || local.nodes.values().filter(|node| !node.is_removed);
+    let mut ignored = Vec::new();
+    if let Some(expected) = number("quorum.expected_votes")
+        && expected < listed().map(|node| u64::from(node.votes)).sum::<u64>()
+        && !quorum.options.contains(&QuorumOption::AllowDownscale)
+    {
+        ignored.push(format!("expected_votes: {expected}"));
+    }
+    if number("quorum.two_node") == Some(1) && listed().count() > 2 {
+        ignored.push("two_node: 1".to_owned());
+    }
+    if ignored.is_empty() {
+        return;
+    }
+    let keys = ignored.join(" and ");
+    for node in absent {
+        let text = format!("absent but still in the node list, so the daemon ignores {keys}");
+        let fix = format!("if it has left the cluster for good: corosyncctl node remove {node}");
+        found
+            .add(Warning, Cause::StillListed, [node], text)
             .remedy(Configure, fix);
     }
 }

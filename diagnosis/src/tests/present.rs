@@ -135,6 +135,19 @@ fn a_fault_that_several_nodes_have_is_listed_once() {
 }
 
 #[test]
+fn keys_for_a_pair_beside_an_absent_third_node_suggest_its_removal() {
+    for (key, value) in [("quorum.expected_votes", "2"), ("quorum.two_node", "1")] {
+        let mut cluster = Cluster::new(3);
+        let finding = (Cause::StillListed, Warning, vec![3]);
+        cluster.on(1).nodes.values_mut().for_each(|it| it.votes = 1);
+        files(cluster.on(1)).loaded.insert(key.into(), value.into());
+        assert!(!cluster.findings().contains(&finding));
+        cluster.on(1).view.members = vec![1, 2];
+        assert!(cluster.findings().contains(&finding));
+    }
+}
+
+#[test]
 fn a_file_that_one_node_has_alone_differs_and_one_that_all_have_is_not_applied() {
     let mut cluster = Cluster::new(3);
     let changed = Files {

@@ -14,6 +14,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [] one_reload_is_enough_although_the_file_arrives_later,
         [] status_shows_a_file_that_is_not_applied,
         [] what_if_knows_that_restarted_nodes_need_quorum_by_their_file,
+        [] doctor_names_the_keys_that_a_node_left_in_the_list_disables,
     ]
 }
 
@@ -146,6 +147,30 @@ fn what_if_knows_that_restarted_nodes_need_quorum_by_their_file() {
             site.wait_for(1, "corosyncctl quorum explain", line.expect(name).trim());
         }
     }
+}
+
+/// As after `crm cluster remove`.
+fn doctor_names_the_keys_that_a_node_left_in_the_list_disables() {
+    let mut site = Site::start();
+    site.stop(3);
+    site.cluster.wait_ring(&[1, 2]);
+    for number in [1, 2] {
+        site.edit(
+            number,
+            "[quorum]\n",
+            "[quorum]\nexpected_votes = 2\ntwo_node = true\n",
+        );
+    }
+    site.succeed(1, RELOAD);
+    let advice = "corosyncctl node remove 3";
+    site.wait_for(
+        1,
+        "corosyncctl doctor",
+        "ignores expected_votes: 2 and two_node: 1",
+    );
+    site.wait_for(1, "corosyncctl doctor", advice);
+    site.succeed(1, advice);
+    site.wait_for(1, STATUS, "2 expected, 1 needed");
 }
 
 /// Three running nodes with `config_version` 1. Two more machines are not listed.
