@@ -2,10 +2,9 @@
 //! by side, and compares what `corosync-quorumtool` shows after each round of a [`Script`].
 //!
 //! The rule: our daemon ends at least as well as corosync. It may withhold quorum or votes only if
-//! absent nodes could have quorum, which the test works out by itself ([`Exception`]). Then the
+//! absent nodes could have quorum, which the test works out by itself ([`Wait`]). Then the
 //! tool has to say so, and one `corosync-quorumtool -e` has to end it.
 
-mod exception;
 mod file;
 mod random;
 mod script;
@@ -14,16 +13,17 @@ mod status;
 mod testbed;
 mod trial;
 mod verdict;
+mod wait;
 
 use std::{sync::Mutex, thread};
 
 pub use self::{
-    exception::Exception,
     random::random_script,
     script::Script,
     status::Status,
     trial::{Ending, Forced, Trial},
     verdict::Symptom,
+    wait::Wait,
 };
 use crate::ATTEMPTS;
 
@@ -35,7 +35,7 @@ pub struct Runbook {
     /// What happens.
     pub script: Script,
     /// How often our daemon may need a `corosync-quorumtool -e` that corosync does not need. Each
-    /// time takes an [`Exception`], too.
+    /// time takes a [`Wait`], too.
     pub forces_max: usize,
 }
 

@@ -9,13 +9,13 @@ use std::{
 
 use super::{
     Runbook,
-    exception::{Exception, History},
     file::{Feature, File, letter},
     script::{Round, Step, Tool},
     site::Site,
     status::Status,
     testbed::Testbed,
     verdict::{self, Partition, Symptom},
+    wait::{History, Wait},
 };
 use crate::{Flavour, HANG, LOOK_PERIOD, NodeNumber, now_ns, sandbox};
 
@@ -50,7 +50,7 @@ pub enum Ending {
 #[derive(Debug)]
 pub struct Forced {
     /// Why the test allows it.
-    pub exception: Exception,
+    pub reason: Wait,
     /// What the administrator saw.
     pub waiting: String,
 }
@@ -74,8 +74,8 @@ impl fmt::Display for Trial {
             Ending::Worse(symptom, details) => write!(f, "WORSE, {symptom:?}: {details}")?,
             Ending::NoReference(details) => write!(f, "corosync fails: {details}")?,
         }
-        for Forced { exception, waiting } in &self.forced {
-            write!(f, "; stricter ({exception:?}): {waiting}")?;
+        for Forced { reason, waiting } in &self.forced {
+            write!(f, "; stricter ({reason:?}): {waiting}")?;
         }
         self.remarks.iter().try_for_each(|it| write!(f, "; {it}"))
     }
@@ -194,7 +194,7 @@ impl<'a> Player<'a> {
         let is_futile = |it: &Partition| it.members.contains(&host) && !it.theirs.is_quorate;
         // Its `-v` counts by a file that absent nodes may not know.
         let must_wait =
-            |it: &Partition| it.members.contains(&host) && self.history.exception_for(it).is_some();
+            |it: &Partition| it.members.contains(&host) && self.history.reason_for(it).is_some();
         let has_reason = match tool {
             Tool::Expected(_) => partitions.iter().any(is_futile),
             Tool::Votes(_) => partitions.iter().any(must_wait),
@@ -253,10 +253,10 @@ impl<'a> Player<'a> {
         if !matches!(symptom, Symptom::NoQuorum | Symptom::FewerVotes) {
             return Err(worse(symptom));
         }
-        let exception = self.history.exception_for(partition);
+        let reason = self.history.reason_for(partition);
         let was_refused = self.ours.has_qnetd_chosen_others();
-        let exception = exception.or(was_refused.then_some(Exception::DeviceVote));
-        let exception = exception.ok_or_else(|| worse(symptom))?;
+        let reason = reason.or(was_refused.then_some(Wait::DeviceVote));
+        let reason = reason.ok_or_else(|| worse(symptom))?;
         if self.trial.forced.len() == self.runbook.forces_max {
             return Err(worse(Symptom::NeedsForce));
         }
@@ -271,7 +271,7 @@ impl<'a> Player<'a> {
         }
         let waiting = partition.ours.waiting.clone().unwrap_or_default();
         self.forced_side = partition.members.iter().copied().collect();
-        self.trial.forced.push(Forced { exception, waiting });
+        self.trial.forced.push(Forced { reason, waiting });
 
         // corosync gets the command, too, so that both run the same risk from now on.
         self.theirs.run(partition.first(), Tool::Expected(votes));

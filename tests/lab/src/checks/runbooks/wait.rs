@@ -14,7 +14,7 @@ use crate::NodeNumber;
 
 /// Why our daemon may withhold quorum or votes that corosync gives.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub enum Exception {
+pub enum Wait {
     /// The absent nodes win by votes that were in use earlier, and may still count by those.
     EarlierVotes,
     /// They have half of the votes of an earlier file. If an edit gave quorum to this half, the
@@ -93,24 +93,24 @@ impl History {
     }
 
     /// Why the members cannot rule out that absent nodes have quorum.
-    pub(super) fn exception_for(&self, partition: &Partition) -> Option<Exception> {
+    pub(super) fn reason_for(&self, partition: &Partition) -> Option<Wait> {
         // `-v` does not bind nodes that were absent, or have restarted since. They count by the file.
         let has_extra_votes = partition.theirs.members.values().any(|&votes| votes > 1);
         if has_extra_votes && Rule::of(&partition.file).is_won_without(&partition.members) {
-            return Some(Exception::EarlierVotes);
+            return Some(Wait::EarlierVotes);
         }
         let Partition { members, file, .. } = partition;
         let loses_tie = file.has(Feature::AutoTieBreaker) && Rule::of(file).is_won_without(members);
         let has_lost_half = |rule: &Rule| 2 * rule.votes_outside(members) >= rule.total();
         let is_too_soon =
             file.has(Feature::LastManStanding) && self.rules.last().is_some_and(has_lost_half);
-        self.exception(members, file)
-            .or(loses_tie.then_some(Exception::TieBreaker))
-            .or(is_too_soon.then_some(Exception::WithinWindow))
+        self.reason(members, file)
+            .or(loses_tie.then_some(Wait::TieBreaker))
+            .or(is_too_soon.then_some(Wait::WithinWindow))
     }
 
     /// The same for members that count by this file.
-    fn exception(&self, members: &Hosts, file: &File) -> Option<Exception> {
+    fn reason(&self, members: &Hosts, file: &File) -> Option<Wait> {
         let informed = members & &self.informed;
         let judge = |rule: &Rule| {
             let is_anyone_absent = rule.votes_outside(members) > 0;
@@ -120,7 +120,7 @@ impl History {
             let has_rivals = is_anyone_absent || is_lowered;
             let lost_state = has_rivals && has_forgotten && rule.is_won_without(&informed);
             rule.rivals(members, file)
-                .or(lost_state.then_some(Exception::LostState))
+                .or(lost_state.then_some(Wait::LostState))
         };
         let in_doubt = self.rules.iter().filter(|rule| rule.is_in_doubt(members));
         in_doubt.filter_map(judge).min()
@@ -162,17 +162,17 @@ impl Rule {
     }
 
     /// Whether absent nodes could have quorum by this rule, beside members that count by `file`.
-    fn rivals(&self, members: &Hosts, file: &File) -> Option<Exception> {
+    fn rivals(&self, members: &Hosts, file: &File) -> Option<Wait> {
         let absent = self.votes_outside(members);
         // One rule gives quorum to one side, or with `two_node` to both by design.
         if absent == 0 || (self.file == *file && self.votes == Self::of(file).votes) {
             return None;
         }
         if self.is_won_without(members) {
-            return Some(Exception::EarlierVotes);
+            return Some(Wait::EarlierVotes);
         }
         let is_tie = 2 * absent == self.total() && !self.file.has(Feature::AutoTieBreaker);
-        (is_tie && self.file != *file).then_some(Exception::OtherHalf)
+        (is_tie && self.file != *file).then_some(Wait::OtherHalf)
     }
 
     /// Whether all other hosts and the device have quorum.
@@ -203,15 +203,15 @@ mod tests {
     fn an_edit_is_excused_only_if_the_absent_nodes_could_win() {
         for (old, new, expected) in [
             ("abc", "ab", None),
-            ("abc", "a", Some(Exception::EarlierVotes)),
-            ("abc lms", "ab lms", Some(Exception::EarlierVotes)),
-            ("ab two_node", "a", Some(Exception::EarlierVotes)),
-            ("abcd", "ab", Some(Exception::OtherHalf)),
+            ("abc", "a", Some(Wait::EarlierVotes)),
+            ("abc lms", "ab lms", Some(Wait::EarlierVotes)),
+            ("ab two_node", "a", Some(Wait::EarlierVotes)),
+            ("abcd", "ab", Some(Wait::OtherHalf)),
             ("abcd auto_tie_breaker", "ab", None),
-            ("abcd auto_tie_breaker", "cd", Some(Exception::EarlierVotes)),
+            ("abcd auto_tie_breaker", "cd", Some(Wait::EarlierVotes)),
             ("acd ids=123", "abcd", None),
         ] {
-            let found = founded(old).exception(&file(new).hosts(), &file(new));
+            let found = founded(old).reason(&file(new).hosts(), &file(new));
             assert_eq!(found, expected, "{old} becomes {new}");
         }
     }
@@ -219,7 +219,7 @@ mod tests {
     #[test]
     fn a_failure_alone_is_no_excuse() {
         for text in ["ab two_node", "ab ffsplit", "abc lms"] {
-            assert_eq!(founded(text).exception(&hosts("a"), &file(text)), None);
+            assert_eq!(founded(text).reason(&hosts("a"), &file(text)), None);
         }
     }
 
@@ -227,9 +227,9 @@ mod tests {
     fn a_lost_state_directory_is_an_excuse_only_while_a_node_is_absent() {
         let mut history = founded("abc");
         history.apply(&Step::Each(Action::Reinstall, hosts("bc")));
-        let exception = |members| history.exception(&hosts(members), &file("abc"));
-        assert_eq!(exception("ab"), Some(Exception::LostState));
-        assert_eq!(exception("abc"), None);
+        let reason = |members| history.reason(&hosts(members), &file("abc"));
+        assert_eq!(reason("ab"), Some(Wait::LostState));
+        assert_eq!(reason("abc"), None);
     }
 
     fn founded(text: &str) -> History {
