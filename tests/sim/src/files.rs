@@ -77,10 +77,9 @@ impl ConfigFile {
         self.votes.iter().flatten().copied().map(u32::from).sum()
     }
 
-    /// Whether the other machines have more than half of the votes.
-    pub fn is_won_without(&self, machines: &[usize]) -> bool {
-        let others = self.listed().filter(|machine| !machines.contains(machine));
-        let votes = others.filter_map(|machine| self.votes[machine]);
+    /// Whether these machines have more than half of the votes.
+    pub fn is_majority(&self, machines: &[usize]) -> bool {
+        let votes = machines.iter().filter_map(|machine| self.votes[*machine]);
         2 * votes.map(u32::from).sum::<u32>() > self.total()
     }
 

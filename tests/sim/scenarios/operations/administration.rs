@@ -31,12 +31,12 @@ tests! {
     an_outdated_node_that_meets_a_removed_one_finds_the_cluster,
     a_node_that_has_never_listed_a_voter_reaches_it,
     an_edit_on_one_node_stays_there,
+    blank_machines_with_a_grown_file_start_no_second_cluster,
+    a_reload_that_favours_absent_nodes_keeps_quorum,
 }
 
 /// Seeds that once failed.
-const ONCE_FAILED: [&[u64]; 7] = [
-    // An added node founded a cluster.
-    &[100_587],
+const ONCE_FAILED: [&[u64]; 6] = [
     // An interrupted rotation made stored votes look foreign.
     &[100_663, 202_271],
     // A removed node left before the other one had stored the decision.
@@ -45,7 +45,7 @@ const ONCE_FAILED: [&[u64]; 7] = [
     &[303_633, 387],
     // A node that restarted did not wait for the lease of a removed one.
     &[400_878, 401_182, 7_001_211],
-    // A reload ended quorum in favour of absent nodes, and the check did not allow it.
+    // A reload ended quorum in favour of absent nodes.
     &[263, 511, 68_872_200_332],
     // Half of the disks were lost around a power cut that ended last man standing, and the
     // administrator did not force quorum.

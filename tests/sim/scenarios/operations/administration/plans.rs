@@ -217,6 +217,45 @@ pub(crate) fn an_edit_on_one_node_stays_there() {
     holds(3, &[(0, Step::Edit(0, edit))]);
 }
 
+/// The new machines are a majority of their file, and cannot reach the only voter.
+pub(crate) fn blank_machines_with_a_grown_file_start_no_second_cluster() {
+    for then in [Then::Nothing, Then::Reload, Then::Restart] {
+        let edit = HandEdit {
+            change: Change::Grow(0b110),
+            raises_version: true,
+            copies: u8::MAX,
+            then,
+        };
+        let tally = holds(
+            1,
+            &[
+                (0, fault(0, Fault::Isolation, 9000)),
+                (2000, Step::Edit(0, edit)),
+            ],
+        );
+        assert_eq!(tally.of("edit", "not possible"), 0, "{tally}");
+    }
+}
+
+/// Node 3 is off, and gets most of the votes in the file of one member, or of both.
+pub(crate) fn a_reload_that_favours_absent_nodes_keeps_quorum() {
+    for copies in [0, u8::MAX] {
+        let edit = HandEdit {
+            change: Change::Votes(2, 3),
+            raises_version: false,
+            copies,
+            then: Then::Reload,
+        };
+        holds(
+            3,
+            &[
+                (0, fault(2, Fault::PowerCut, 9000)),
+                (4000, Step::Edit(0, edit)),
+            ],
+        );
+    }
+}
+
 /// Partitions of one node around the last verdict, each with the node on which the command runs and
 /// a node of the majority.
 fn cuts_at_the_decision() -> impl Iterator<Item = (usize, usize, Step)> {

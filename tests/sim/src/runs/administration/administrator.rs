@@ -327,7 +327,6 @@ impl Administrator {
             .installed_last(on)
             .filter(|_| needs_quorum && self.is_whole(on) && !self.is_quorate(on));
         let id = self.world.command(on, request);
-        self.watch.last_commands.insert(name, self.world.now());
         let (file, joiner) = (
             file.map(|(file, _)| file),
             file.and_then(|(_, joiner)| joiner),
@@ -418,23 +417,8 @@ impl Administrator {
         let before = self.file(on)?;
         let mut file = changed(before, edit.change)?;
         file.version += u8::from(edit.raises_version);
-        // Machines without any record found a cluster of their own if they are a majority of their
-        // file.
-        let is_new = |machine: &usize| {
-            self.world.nodes()[*machine]
-                .disk
-                .voter_sets()
-                .next()
-                .is_none()
-                && self.may_join[*machine]
-        };
-        let new_votes: u32 = file
-            .listed()
-            .filter(is_new)
-            .filter_map(|machine| file.votes[machine])
-            .map(u32::from)
-            .sum();
-        if 2 * new_votes >= file.total() {
+        // Outside the promise: nodes without state whose file leaves out the running voters.
+        if file.listed().all(|machine| self.voters(machine).is_empty()) {
             return None;
         }
         let file = self.make(file, true);
@@ -449,16 +433,9 @@ impl Administrator {
             // A machine that is listed again needs the present key.
             self.owes_reload |= self.made.iter().any(|made| !made.file.lists(*machine));
         }
-        let is_first = !self
-            .made
-            .iter()
-            .any(|made| made.is_by_hand && made.file != file)
-            && file.total() > 2;
-        if let Some(new) = file
-            .listed()
-            .find(|machine| !before.lists(*machine) && self.file(*machine).is_none())
-            && is_first
-        {
+        let mut blank = Vec::from_iter(file.listed().filter(|machine| self.is_blank(*machine)));
+        blank.retain(|machine| !before.lists(*machine) || gets_it(machine));
+        for &new in &blank {
             let key = self.world.machines.all[on].files.key();
             self.world.machines.all[new].files.set_key(&key);
             self.write(new, file);
@@ -466,6 +443,7 @@ impl Administrator {
             self.owes_reload = true;
         }
         if let [(only, _)] = replaced[..]
+            && blank.is_empty()
             && file.listed().all(|machine| before.lists(machine))
         {
             self.lone_edits.push((only, file));
@@ -703,6 +681,11 @@ fn changed(before: ConfigFile, change: Change) -> Option<ConfigFile> {
     match change {
         Change::Add(first) => {
             file.votes[from(first).find(|machine| !before.lists(*machine))?] = Some(1);
+        }
+        Change::Grow(bits) => {
+            for machine in (0..MACHINES).filter(|machine| bits >> machine & 1 == 1) {
+                file.votes[machine].get_or_insert(1);
+            }
         }
         Change::Remove(first) => file.votes[listed(first)?] = None,
         Change::Keep(bits) => {

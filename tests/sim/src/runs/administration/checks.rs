@@ -12,10 +12,8 @@
 //! | quorum returns, one ring         | after the faults, exactly the listed nodes form a ring with quorum              |
 //! | one file, one key, all votes     | they all use and have the same file and key, and have the votes of that file    |
 //! | the next change works            | that cluster applies another change                                             |
-//!
-//! As the guarantees say, a file that gives the majority to absent nodes may end quorum.
 
-use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
+use std::{fmt::Write as _, time::Duration};
 
 use protocol::{Instant, RingId, crypto::Fingerprint};
 
@@ -32,8 +30,8 @@ pub(super) struct QuorumWatch {
     rings: [Option<RingId>; MACHINES],
     /// The last time at which any node had quorum.
     last: Instant,
-    /// When the last command with this name began, or a reload was last under way.
-    pub(super) last_commands: BTreeMap<&'static str, Instant>,
+    /// For each machine, the last run of its daemon in which it had quorum.
+    lives: [Option<u64>; MACHINES],
 }
 
 impl Administrator {
@@ -53,13 +51,10 @@ impl Administrator {
 
     pub(super) fn watch_quorum(&mut self) {
         let now = self.world.now();
-        let is_reloading = |it: &Issued| it.name == "reload" && it.report.is_none();
-        if self.issued.iter().any(is_reloading) {
-            self.watch.last_commands.insert("reload", now);
-        }
         for machine in 0..MACHINES {
             if let Some(ring) = self.world.quorate_in(machine) {
                 (self.watch.rings[machine], self.watch.last) = (Some(ring), now);
+                self.watch.lives[machine] = Some(self.world.nodes()[machine].life);
             } else if let Some(ring) = self.watch.rings[machine]
                 && !self.is_quorate(machine)
                 && self.is_ready(machine)
@@ -70,10 +65,6 @@ impl Administrator {
                 && self.world.history.rings.installed_last(machine) == Some(ring)
             {
                 self.watch.rings[machine] = None;
-                if self.may_give_way(machine) {
-                    self.world.machines.last_fault = now;
-                    continue;
-                }
                 self.fail(
                     KEEPS_QUORUM,
                     format!(
@@ -98,40 +89,16 @@ impl Administrator {
         }
     }
 
-    /// Whether a file on a member of this machine's ring gives the majority to absent nodes, and
-    /// counts: a reload has just found it, it completes an interrupted command, or it lists nodes
-    /// that are no voters. A command of this ring must not put such a file to use.
-    fn may_give_way(&self, machine: usize) -> bool {
-        let (members, voters) = (self.members(machine), self.voters(machine));
-        let has_just_run = |name| {
-            let last = self.watch.last_commands.get(name);
-            last.is_some_and(|at| self.world.now().since(*at) < Duration::from_secs(1))
-        };
-        let counts = |file: ConfigFile| {
-            let adds_nodes = file.listed().any(|node| !voters.contains(&node));
-            let is_commanded = has_just_run("node add") || has_just_run("config set");
-            has_just_run("reload")
-                || self.is_from_interrupted_command(machine, file)
-                || adds_nodes && !is_commanded
-        };
-        let files = members
-            .iter()
-            .flat_map(|it| [self.file(*it), self.running(*it)]);
-        files
-            .flatten()
-            .any(|file| file.is_won_without(&members) && counts(file))
-    }
-
-    /// Whether a command has brought this file to absent nodes, and this machine has yet to use it.
-    /// The daemons then reload by themselves.
-    fn is_from_interrupted_command(&self, machine: usize, file: ConfigFile) -> bool {
-        let members = self.members(machine);
-        let mut absent = file.listed().filter(|other| !members.contains(other));
-        !self.made[usize::from(file.serial)].is_by_hand
-            && self
-                .running(machine)
-                .is_some_and(|used| used.version < file.version)
-            && absent.any(|other| self.file(other) == Some(file))
+    /// Rule 4 of the guarantee: no member of this machine's ring has had quorum since its start, and
+    /// none has a file in which the running machines are a majority.
+    pub(super) fn waits_after_start(&self, on: usize) -> bool {
+        let running = Vec::from_iter((0..MACHINES).filter(|it| self.running(*it).is_some()));
+        self.members(on).into_iter().all(|member| {
+            self.watch.lives[member] != Some(self.world.nodes()[member].life)
+                && self
+                    .running(member)
+                    .is_some_and(|file| !file.is_majority(&running))
+        })
     }
 
     /// A file that was edited on one machine reaches no other, unless that one has had quorum

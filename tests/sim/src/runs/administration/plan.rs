@@ -74,6 +74,8 @@ pub enum ForceBy {
 pub enum Change {
     /// Lists this machine.
     Add(usize),
+    /// Lists the machines whose bits are set. Only an edit can add several at once.
+    Grow(u8),
     /// Removes this machine, whether it runs or not.
     Remove(usize),
     /// Removes the machines whose bits are not set.
@@ -249,10 +251,15 @@ impl Draw {
                 )
             }
             Kind::Edit => {
+                let bits = self.bits();
                 let changes = [
-                    Change::Add(other),
+                    if bits & 1 == 0 {
+                        Change::Add(other)
+                    } else {
+                        Change::Grow(bits)
+                    },
                     Change::Remove(other),
-                    Change::Keep(self.bits()),
+                    Change::Keep(bits),
                     self.setting(),
                 ];
                 let edit = HandEdit {

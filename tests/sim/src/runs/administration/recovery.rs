@@ -12,8 +12,8 @@
 //! - A removed machine that has returned is stopped, if it keeps a node outside that no longer
 //!   knows it.
 //! - If lost disks had half of the votes, quorum is forced. That includes the votes of a removal
-//!   that was not complete. It is also forced if an edit has given the majority to machines that are
-//!   off for good, or have no files.
+//!   that was not complete. It is also forced if all members have just started, and the machines
+//!   that can run are no majority of their file.
 
 use std::time::Duration;
 
@@ -130,14 +130,14 @@ impl Administrator {
         let needs_force = if leader.is_some() {
             self.has_lost_half(on)
         } else {
-            self.lacks_disks(file) || self.is_won_by_switched_off(file)
+            self.lacks_disks(file) || self.waits_after_start(on)
         };
         let result = if self.has_unfinished_edit(on, file) && (leader.is_some() || !needs_force) {
             self.finish_edit(on, file);
             "an edit"
         } else if needs_force {
             self.force(on, ForceBy::Command);
-            "force, because disks were lost"
+            "force, because machines were lost"
         } else if let Some(machine) = returning.filter(|_| leader.is_some()) {
             self.world.machines.all[machine].is_fenced = false;
             if self.has_half(machine, &[machine]) || self.has_unknown_key(machine, on) {
@@ -177,14 +177,9 @@ impl Administrator {
     }
 
     /// Copies one file to all nodes, reloads it, and stops the daemons that it lacks. If the edit
-    /// lacks nodes that are still voters, or adds a majority that is off, that part is taken back.
+    /// lacks nodes that are still voters, that part is taken back.
     fn finish_edit(&mut self, on: usize, mut file: ConfigFile) {
         self.owes_reload = false;
-        if self.is_won_by_switched_off(file) {
-            for machine in (0..MACHINES).filter(|machine| self.running(*machine).is_none()) {
-                file.votes[machine] = None;
-            }
-        }
         for machine in self.voters(on) {
             file.votes[machine].get_or_insert(1);
         }
@@ -264,12 +259,6 @@ impl Administrator {
         (!self.lost.is_empty() || self.is_force_unstored)
             && (0..MACHINES).any(|disk| !is_fenced(&disk) && lacks_half(disk))
             || (0..MACHINES).all(|disk| is_fenced(&disk) || self.number(disk).is_none())
-    }
-
-    fn is_won_by_switched_off(&self, file: ConfigFile) -> bool {
-        let running = (0..MACHINES).filter(|machine| self.running(*machine).is_some());
-        self.made[usize::from(file.serial)].is_by_hand
-            && file.is_won_without(&Vec::from_iter(running))
     }
 
     /// Whether a member's file removes another member, and lost disks had half of the votes that
