@@ -1,23 +1,31 @@
 //! Plays the same faults and the same administration on Debian's corosync and on our daemon, side
 //! by side, and compares what `corosync-quorumtool` shows after each round of a [`Script`].
 //!
-//! The rule: our daemon ends at least as well as corosync. It may withhold quorum or votes only if
-//! absent nodes could have quorum, which the test works out by itself ([`Wait`]). Then the
-//! tool has to say so, and one `corosync-quorumtool -e` has to end it.
+//! The checks come from `docs/reference/guarantees.md`, and share no code with the daemon:
+//!
+//! - Clients never have quorum on two sides, unless the steps make an [`Exception`].
+//! - A majority of the voters has quorum, and neither a reload nor its refusal ends that.
+//! - Quorum that corosync gives is withheld only by a rule ([`Wait`]), and while a node is absent.
+//!   The tool names that node, and one `corosync-quorumtool -e` that ends the wait.
 
+mod exception;
 mod file;
 mod random;
 mod script;
 mod site;
+mod split;
 mod status;
 mod testbed;
 mod trial;
 mod verdict;
+mod voters;
 mod wait;
+mod watcher;
 
 use std::{sync::Mutex, thread};
 
 pub use self::{
+    exception::Exception,
     random::random_script,
     script::Script,
     status::Status,
@@ -37,6 +45,8 @@ pub struct Runbook {
     /// How often our daemon may need a `corosync-quorumtool -e` that corosync does not need. Each
     /// time takes a [`Wait`], too.
     pub forces_max: usize,
+    /// Whether an [`Exception`] excuses a split. Otherwise the rules must prevent it even so.
+    pub may_split: bool,
 }
 
 /// The trials of one runbook.
@@ -70,10 +80,11 @@ impl Outcome {
         outcome
     }
 
-    /// Whether more trials held than ended worse.
+    /// Whether more trials held than ended worse, and none had a split brain or a crash.
     #[must_use]
     pub fn holds(&self) -> bool {
-        self.count(Ending::holds) > self.count(Ending::is_worse)
+        self.count(Ending::is_decisive) == 0
+            && self.count(Ending::holds) > self.count(Ending::is_worse)
     }
 
     /// Whether our daemon ended worse in some trial.

@@ -1,4 +1,5 @@
-//! Faults and administration with corosync's tools end at least as well as on Debian's corosync.
+//! Faults and administration with corosync's tools keep the guarantee of quorum, beside Debian's
+//! corosync.
 //!
 //! `tests/run differential` plays the runbooks of `runbooks/table.txt`, and random ones.
 //! `RUNBOOKS` selects them:
@@ -11,7 +12,11 @@
 //!
 //! Several values are separated by `|`.
 
-use std::{env, fs, process::Command};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    env, fs,
+    process::Command,
+};
 
 use lab::{
     runbooks::{self, Outcome, Runbook, Script, random_script},
@@ -43,6 +48,7 @@ fn corosync_does_no_better_in_any_runbook() {
         name,
         script,
         forces_max: usize::MAX,
+        may_split: true,
     };
     let mut chosen = table(|_| true);
     let from: u64 = number("FROM", 0);
@@ -75,6 +81,7 @@ fn table(is_chosen: impl Fn(&[&str]) -> bool) -> Vec<Runbook> {
                 name: words[0].to_owned(),
                 script: Script::parse(&steps.join(" ")),
                 forces_max: words.contains(&"stricter").into(),
+                may_split: words.contains(&"splits"),
             });
         }
     }
@@ -89,7 +96,7 @@ fn check(chosen: Vec<Runbook>) {
     worse.iter().copied().for_each(print_failure);
     let was_forced = |it: &Outcome| it.trials.iter().any(|trial| !trial.forced.is_empty());
     println!(
-        "\n{} runbooks: {} hold ({} with force, {} not in every trial), {} end worse, corosync fails in {}",
+        "\n{} runbooks: {} hold ({} with force, {} not in every trial), {} fail, corosync fails in {}",
         outcomes.len(),
         held.len(),
         held.iter().filter(|it| was_forced(it)).count(),
@@ -97,13 +104,29 @@ fn check(chosen: Vec<Runbook>) {
         worse.len(),
         uncompared.len()
     );
+    print_splits(&outcomes);
     check_parsers(&outcomes);
     let names: Vec<_> = worse.iter().map(|it| &it.runbook.name).collect();
-    assert!(names.is_empty(), "corosync does better: {names:?}");
+    assert!(names.is_empty(), "these runbooks fail: {names:?}");
     assert!(
         10 * uncompared.len() <= outcomes.len(),
         "too few runbooks were compared"
     );
+}
+
+/// Counts all trials, including those that others have outvoted.
+fn print_splits(outcomes: &[Outcome]) {
+    let mut counts = BTreeMap::<_, usize>::new();
+    for outcome in outcomes {
+        let excused: BTreeSet<_> = outcome.trials.iter().flat_map(|it| &it.excused).collect();
+        for exception in excused {
+            *counts.entry(exception).or_default() += 1;
+        }
+    }
+    println!("runbooks with excused splits: {counts:?}");
+    let trials = outcomes.iter().flat_map(|outcome| &outcome.trials);
+    let latency = trials.map(|trial| trial.latency).max().unwrap_or_default();
+    println!("longest overlap that was taken for a late callback: {latency:.1?}");
 }
 
 fn print_failure(outcome: &Outcome) {

@@ -36,12 +36,15 @@ pub(super) struct File {
     /// The node id of each listed host.
     pub(super) ids: BTreeMap<NodeNumber, u32>,
     pub(super) features: BTreeSet<Feature>,
+    /// The host whose address is mistyped.
+    pub(super) typo: Option<NodeNumber>,
 }
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) enum Feature {
     TwoNode,
     WaitForAll,
+    NoWaitForAll,
     LastManStanding,
     AutoTieBreaker,
     Ffsplit,
@@ -56,12 +59,15 @@ impl File {
         let mut file = Self {
             ids: listed.iter().map(|&host| (host, host.into())).collect(),
             features: BTreeSet::new(),
+            typo: None,
         };
         for word in &words[1..] {
             if let Some(digits) = word.strip_prefix("ids=") {
                 assert_eq!(digits.len(), listed.len(), "{word}: one id for each host");
                 let ids = digits.chars().map(|id| id.to_digit(10).expect("a digit"));
                 file.ids = listed.iter().copied().zip(ids).collect();
+            } else if let Some(host) = word.strip_prefix("typo=") {
+                file.typo = hosts(host).pop_first();
             } else {
                 let known = FEATURES.iter().find(|(name, _)| name == word);
                 let (_, feature) = known.unwrap_or_else(|| panic!("no such option: {word}"));
@@ -96,6 +102,16 @@ impl File {
         }
     }
 
+    /// Those of the nodes and of the device.
+    pub(super) fn votes(&self) -> u32 {
+        self.node_votes() + self.device_votes()
+    }
+
+    /// Whether these hosts have more than half of the votes, without help from the device.
+    pub(super) fn is_majority(&self, hosts: &Hosts) -> bool {
+        2 * (hosts & &self.hosts()).len() > self.votes() as usize
+    }
+
     /// The text for a node that has its key and its state in `directory`.
     pub(super) fn text(&self, directory: &Path) -> String {
         let directory = directory.display();
@@ -106,7 +122,8 @@ impl File {
         };
         let quorum: String = self.features.iter().map(|it| it.quorum_lines()).collect();
         let node = |(&host, id): (&NodeNumber, &u32)| {
-            let address = Network::address(host);
+            let error = if self.typo == Some(host) { 100 } else { 0 };
+            let address = Network::address(host + error);
             format!(
                 "  node {{\n    nodeid: {id}\n    name: node{host}\n    ring0_addr: {address}\n  }}\n"
             )
@@ -133,6 +150,9 @@ impl fmt::Display for File {
             let ids: String = self.ids.values().map(u32::to_string).collect();
             write!(f, " ids={ids}")?;
         }
+        if let Some(host) = self.typo {
+            write!(f, " typo={}", letter(host))?;
+        }
         for (name, feature) in FEATURES {
             if self.has(feature) {
                 write!(f, " {name}")?;
@@ -147,6 +167,7 @@ impl Feature {
         match self {
             Self::TwoNode => "  two_node: 1\n".to_owned(),
             Self::WaitForAll => "  wait_for_all: 1\n".to_owned(),
+            Self::NoWaitForAll => "  wait_for_all: 0\n".to_owned(),
             Self::LastManStanding => {
                 "  last_man_standing: 1\n  last_man_standing_window: 3000\n".to_owned()
             }
@@ -162,9 +183,10 @@ impl Feature {
     }
 }
 
-const FEATURES: [(&str, Feature); 7] = [
+const FEATURES: [(&str, Feature); 8] = [
     ("two_node", Feature::TwoNode),
     ("wait_for_all", Feature::WaitForAll),
+    ("wait_for_all=0", Feature::NoWaitForAll),
     ("last_man_standing", Feature::LastManStanding),
     ("auto_tie_breaker", Feature::AutoTieBreaker),
     ("ffsplit", Feature::Ffsplit),

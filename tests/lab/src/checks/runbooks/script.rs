@@ -14,21 +14,26 @@ use crate::NodeNumber;
 /// |---|---|
 /// | `setup FILE` | the listed hosts get this file and a new key; state directories stay, as with pcs |
 /// | `file FILE` | the listed hosts get this file; the others keep theirs |
+/// | `copy ab FILE` | only these hosts get the file |
 /// | `start ab`, `stop ab` | the daemons start or stop in order, each with its corosync-qdevice |
 /// | `kill ab` | `kill -9` |
 /// | `power-off ab` | the hosts fall silent, and lose all processes |
 /// | `pause ab`, `resume ab` | all processes of the hosts stop, or continue |
 /// | `reinstall ab` | the state directories of stopped hosts are emptied |
+/// | `snapshot ab`, `restore ab` | the state directories of stopped hosts are saved, or set back |
 /// | `cut ab` | these hosts reach only each other and corosync-qnetd |
 /// | `unplug ab` | these hosts reach nothing; before `start`, their network comes late |
 /// | `heal` | ends each `cut` and `unplug` |
 /// | `qnetd-down`, `qnetd-up` | corosync-qnetd is killed, or starts again |
 /// | `expected a 1`, `votes a 2` | `corosync-quorumtool -e 1` or `-v 2` on that host |
-/// | `reload a` | `corosync-cfgtool -R` on that host |
+/// | `reload a` | `corosync-cfgtool -R` on that host; with a typo or different files, it must change nothing |
+/// | `unblock a` | sets `quorum.cancel_wait_for_all` on that host, as `pcs quorum unblock` does |
 /// | `wait 500` | milliseconds between two faults |
+/// | `quorate ab`, `blocked ab` | after this round, our daemon must have quorum there, or must not and is not forced |
 /// | `timed` | in this round, quorum must not come later than with corosync |
 ///
 /// A `FILE` is the listed hosts, then any of `ids=132`, `two_node`, `wait_for_all`,
+/// `wait_for_all=0`, `typo=b` (a wrong address for that member),
 /// `last_man_standing`, `auto_tie_breaker`, `ffsplit` or `lms` (corosync-qdevice), and `long_token`
 /// (30 s instead of 1 s).
 #[derive(Clone, Debug)]
@@ -45,7 +50,7 @@ pub(super) struct Round {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) enum Step {
     Setup(File),
-    File(File),
+    File(File, Hosts),
     Each(Action, Hosts),
     Cut(Hosts),
     Heal,
@@ -54,6 +59,8 @@ pub(super) enum Step {
     Run(NodeNumber, Tool),
     Wait(Duration),
     Timed,
+    Quorate(Hosts),
+    Blocked(Hosts),
 }
 
 /// What happens to one host.
@@ -66,6 +73,8 @@ pub(super) enum Action {
     Pause,
     Resume,
     Reinstall,
+    Snapshot,
+    Restore,
     Unplug,
 }
 
@@ -75,6 +84,7 @@ pub(super) enum Tool {
     Expected(u32),
     Votes(u32),
     Reload,
+    Unblock,
     Status,
 }
 
@@ -96,7 +106,7 @@ impl Script {
 
     pub(super) fn files(&self) -> impl Iterator<Item = &File> {
         self.steps().filter_map(|step| match step {
-            Step::Setup(file) | Step::File(file) => Some(file),
+            Step::Setup(file) | Step::File(file, _) => Some(file),
             _ => None,
         })
     }
@@ -110,6 +120,21 @@ impl fmt::Display for Script {
 }
 
 impl Round {
+    /// Whether the script says that these hosts have no quorum after this round.
+    pub(super) fn blocks(&self, members: &Hosts) -> bool {
+        self.steps.contains(&Step::Blocked(members.clone()))
+    }
+
+    /// Whether nothing happens but edits and reloads.
+    pub(super) fn only_reloads(&self) -> bool {
+        self.steps.iter().all(|step| {
+            matches!(
+                step,
+                Step::File(..) | Step::Run(_, Tool::Reload) | Step::Quorate(_) | Step::Blocked(_)
+            )
+        })
+    }
+
     fn parse(text: &str) -> Self {
         Self {
             text: text.split_whitespace().collect::<Vec<_>>().join(" "),
@@ -125,7 +150,8 @@ impl Step {
         let host = |word| hosts(word).pop_first().expect("a word has a letter");
         match words[..] {
             ["setup", _, ..] => Self::Setup(File::parse(&words[1..])),
-            ["file", _, ..] => Self::File(File::parse(&words[1..])),
+            ["file", who, ..] => Self::File(File::parse(&words[1..]), hosts(who)),
+            ["copy", who, _, ..] => Self::File(File::parse(&words[2..]), hosts(who)),
             ["start", who] => Self::Each(Action::Start, hosts(who)),
             ["stop", who] => Self::Each(Action::Stop, hosts(who)),
             ["kill", who] => Self::Each(Action::Kill, hosts(who)),
@@ -133,6 +159,8 @@ impl Step {
             ["pause", who] => Self::Each(Action::Pause, hosts(who)),
             ["resume", who] => Self::Each(Action::Resume, hosts(who)),
             ["reinstall", who] => Self::Each(Action::Reinstall, hosts(who)),
+            ["snapshot", who] => Self::Each(Action::Snapshot, hosts(who)),
+            ["restore", who] => Self::Each(Action::Restore, hosts(who)),
             ["unplug", who] => Self::Each(Action::Unplug, hosts(who)),
             ["cut", who] => Self::Cut(hosts(who)),
             ["heal"] => Self::Heal,
@@ -141,6 +169,9 @@ impl Step {
             ["expected", who, votes] => Self::Run(host(who), Tool::Expected(number(votes))),
             ["votes", who, votes] => Self::Run(host(who), Tool::Votes(number(votes))),
             ["reload", who] => Self::Run(host(who), Tool::Reload),
+            ["unblock", who] => Self::Run(host(who), Tool::Unblock),
+            ["quorate", who] => Self::Quorate(hosts(who)),
+            ["blocked", who] => Self::Blocked(hosts(who)),
             ["wait", ms] => Self::Wait(Duration::from_millis(number(ms).into())),
             ["timed"] => Self::Timed,
             _ => panic!("no such step: {text:?}"),
@@ -155,6 +186,7 @@ impl fmt::Display for Tool {
             Self::Expected(votes) => write!(f, "corosync-quorumtool -e {votes}"),
             Self::Votes(votes) => write!(f, "corosync-quorumtool -v {votes}"),
             Self::Reload => f.write_str("corosync-cfgtool -R"),
+            Self::Unblock => f.write_str("corosync-cmapctl -s quorum.cancel_wait_for_all u8 1"),
             Self::Status => f.write_str("corosync-quorumtool -p -s"),
         }
     }

@@ -35,9 +35,9 @@ impl Site {
         match step {
             Step::Setup(file) => {
                 self.keys += 1;
-                self.write(file);
+                self.write(file, &file.hosts());
             }
-            Step::File(file) => self.write(file),
+            Step::File(file, hosts) => self.write(file, hosts),
             Step::Each(action, hosts) => self.act(*action, hosts),
             Step::Cut(hosts) => self.cuts.push(hosts.clone()),
             Step::Heal => {
@@ -46,9 +46,23 @@ impl Site {
             }
             Step::QnetdDown => self.is_qnetd_down = true,
             Step::QnetdUp => self.is_qnetd_down = false,
-            Step::Run(host, Tool::Reload) => self.load(&self.partition_of(*host)),
-            Step::Run(..) | Step::Wait(_) | Step::Timed => {}
+            Step::Run(host, Tool::Reload) if self.can_reload(*host) => {
+                self.load(&self.partition_of(*host))
+            }
+            Step::Run(..) | Step::Wait(_) | Step::Timed | Step::Quorate(_) | Step::Blocked(_) => {}
         }
+    }
+
+    /// Whether all members of this host's partition have the same valid file.
+    pub(super) fn can_reload(&self, host: NodeNumber) -> bool {
+        let file = &self.on_disk[&host].file;
+        let members = self.partition_of(host);
+        file.typo.is_none() && members.iter().all(|it| self.on_disk[it].file == *file)
+    }
+
+    /// The hosts that have a file.
+    pub(super) fn hosts(&self) -> Hosts {
+        self.on_disk.keys().copied().collect()
     }
 
     /// The hosts whose daemons run and are not paused.
@@ -58,7 +72,7 @@ impl Site {
 
     /// The hosts that have a file, and no daemon.
     pub(super) fn stopped(&self) -> Hosts {
-        &self.on_disk.keys().copied().collect() - &self.running
+        &self.hosts() - &self.running
     }
 
     /// The file that a host's daemon runs with.
@@ -115,12 +129,12 @@ impl Site {
             Action::Pause => self.paused.extend(hosts),
             Action::Resume => self.paused = &self.paused - hosts,
             Action::Unplug => self.unplugged.extend(hosts),
-            Action::Reinstall => {}
+            Action::Reinstall | Action::Snapshot | Action::Restore => {}
         }
     }
 
-    fn write(&mut self, file: &File) {
-        for host in file.hosts() {
+    fn write(&mut self, file: &File, hosts: &Hosts) {
+        for &host in hosts {
             let configuration = Configuration {
                 file: file.clone(),
                 key: self.keys,

@@ -1,6 +1,9 @@
 //! The output of `corosync-quorumtool -p -s`.
 
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use serde::Serialize;
 
@@ -55,6 +58,31 @@ impl Status {
             .next()?
             .parse()
             .ok()
+    }
+
+    /// The ids in each `node 2` and `nodes 2, 3` of the line `Waiting:`.
+    pub(super) fn named_nodes(&self) -> BTreeSet<u32> {
+        let waiting = self.waiting.as_deref().unwrap_or_default();
+        let lists = waiting.split("node").skip(1);
+        lists
+            .flat_map(|list| {
+                let words = list.trim_start_matches('s').split_whitespace();
+                words.map_while(|word| {
+                    word.trim_end_matches([',', ';', ':', ')'])
+                        .parse::<u32>()
+                        .ok()
+                })
+            })
+            .collect()
+    }
+
+    pub(super) fn is_forced(&self) -> bool {
+        self.text.lines().any(|line| line.starts_with("Forced:"))
+    }
+
+    /// Whether the members would have no quorum without the device.
+    pub(super) fn needs_device(&self) -> bool {
+        self.device > 0 && self.total < self.quorum + self.device
     }
 
     /// Whether the rows add up to the total. pcs adds them to tell whether a node may stop.

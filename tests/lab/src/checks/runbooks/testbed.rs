@@ -3,48 +3,36 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
-    path::{Path, PathBuf},
-    process::Output,
-    sync::OnceLock,
+    path::Path,
+    process::{Command, Output},
     thread,
 };
 
 use rustix::process::{Pid, Signal, kill_process};
-use serde::Deserialize;
 
 use super::{
     file::{File, Hosts, letter},
     script::{Action, Script, Step, Tool},
     site::Site,
+    split::{self, ClientRecord, Overlap},
     status::Status,
+    watcher::{Callback, Watcher},
 };
 use crate::{
     Cluster, Flavour, HANG, NodeNumber, Spec,
-    clients::dialogue::Dialogue,
-    compile,
     qdevice::{Qdevice, Qnetd},
     sandbox,
 };
 
 pub(super) struct Testbed {
-    /// `tests/lab/c/view_watch.c` beside each daemon. Polling with the tools would take more CPU
-    /// time than all else.
-    watchers: BTreeMap<NodeNumber, Dialogue<Callback>>,
+    watchers: BTreeMap<NodeNumber, Watcher>,
+    /// From the watchers of daemons that have ended.
+    records: Vec<ClientRecord>,
     devices: BTreeMap<NodeNumber, Qdevice>,
     qnetd: Option<Qnetd>,
     /// Their cables are pulled, because a machine without power sends no last packets.
     powered_off: Hosts,
     cluster: Cluster,
-}
-
-#[derive(Debug, Deserialize)]
-struct Callback {
-    #[serde(rename = "callback")]
-    kind: String,
-    t_ns: u64,
-    ring: Option<(u32, u64)>,
-    quorate: Option<bool>,
-    members: BTreeSet<u32>,
 }
 
 impl Testbed {
@@ -60,6 +48,7 @@ impl Testbed {
         let has_device = script.files().any(File::has_device);
         Self {
             watchers: BTreeMap::new(),
+            records: Vec::new(),
             devices: BTreeMap::new(),
             qnetd: has_device.then(|| Qnetd::start(&cluster)),
             powered_off: Hosts::new(),
@@ -71,7 +60,8 @@ impl Testbed {
     pub(super) fn play(&mut self, step: &Step, site: &Site) {
         let all: Hosts = (1..=self.cluster.spec().nodes).collect();
         match step {
-            Step::Setup(file) | Step::File(file) => self.write(file, site.keys),
+            Step::Setup(file) => self.write(file, &file.hosts(), site.keys),
+            Step::File(file, hosts) => self.write(file, hosts, site.keys),
             Step::Each(action, hosts) => {
                 for &host in hosts {
                     self.act(*action, host, site);
@@ -95,7 +85,7 @@ impl Testbed {
             Step::QnetdDown => self.qnetd = None,
             Step::QnetdUp => self.qnetd = Some(Qnetd::start(&self.cluster)),
             Step::Wait(time) => thread::sleep(*time),
-            Step::Timed => {}
+            Step::Timed | Step::Quorate(_) | Step::Blocked(_) => {}
             Step::Run(..) => unreachable!("the trial calls `run`, because it needs the output"),
         }
     }
@@ -135,7 +125,7 @@ impl Testbed {
     pub(super) fn settled_at(&mut self, site: &Site) -> Result<u64, String> {
         for host in site.active() {
             self.supervise_device(host, site);
-            self.watchers.get_mut(&host).map(Dialogue::mark);
+            self.watcher(host).read();
         }
         let mut latest_ns = 0;
         for members in site.partitions() {
@@ -166,10 +156,17 @@ impl Testbed {
         })
     }
 
-    /// Whether a daemon has been in a ring with another node since its start.
-    pub(super) fn has_met_another(&self, host: NodeNumber) -> bool {
-        let mut history = self.watchers[&host].history().iter();
-        history.any(|it| it.kind == "quorum" && it.members.len() > 1)
+    /// Each time so far at which clients had quorum on two sides.
+    pub(super) fn overlaps(&mut self) -> Vec<Overlap> {
+        let mut records = self.records.clone();
+        records.extend(self.watchers.values_mut().map(Watcher::record));
+        split::overlaps(&records)
+    }
+
+    /// Whether a client was told since then that there is no quorum.
+    pub(super) fn has_lost_quorum(&self, host: NodeNumber, since_ns: u64) -> bool {
+        let mut views = self.watchers[&host].views();
+        views.any(|it| it.t_ns > since_ns && it.quorate == Some(false))
     }
 
     /// The number of rings that have quorum.
@@ -180,8 +177,11 @@ impl Testbed {
     }
 
     fn view(&self, host: NodeNumber) -> Option<&Callback> {
-        let history = self.watchers[&host].history();
-        history.iter().rfind(|it| it.kind == "quorum")
+        self.watchers[&host].views().next_back()
+    }
+
+    fn watcher(&mut self, host: NodeNumber) -> &mut Watcher {
+        self.watchers.get_mut(&host).expect("the host runs")
     }
 
     /// Whether corosync-qnetd has ended without a step that says so.
@@ -212,10 +212,10 @@ impl Testbed {
         logs
     }
 
-    fn write(&self, file: &File, key_number: u8) {
+    fn write(&self, file: &File, hosts: &Hosts, key_number: u8) {
         let mut key = [0; 256];
         fastrand::Rng::with_seed(key_number.into()).fill(&mut key);
-        for host in file.hosts() {
+        for &host in hosts {
             let node = self.cluster.node(host);
             node.edit_config(|_| file.text(node.directory()));
             node.set_key(&key);
@@ -232,20 +232,29 @@ impl Testbed {
             }
             Action::Stop => {
                 self.stop_device(host);
-                self.watchers.remove(&host);
+                self.finish_watcher(host);
                 self.cluster.node_mut(host).terminate();
                 self.cluster.node_mut(host).wait_end();
             }
             Action::Kill => self.kill(host),
             Action::PowerOff => {
+                self.watcher(host).note_pause();
                 self.powered_off.insert(host);
                 self.cluster.network().set_cable(host, false);
                 self.kill(host);
                 self.cluster.host(host).kill_all();
                 self.cluster.host(host).clear();
             }
-            Action::Pause => self.signal_all(host, Signal::STOP),
-            Action::Resume => self.signal_all(host, Signal::CONT),
+            Action::Pause => {
+                self.watcher(host).note_pause();
+                self.signal_all(host, Signal::STOP);
+            }
+            Action::Resume => {
+                self.signal_all(host, Signal::CONT);
+                self.watcher(host).note_resume();
+            }
+            Action::Snapshot => self.copy_directory(host, "state", "snapshot"),
+            Action::Restore => self.copy_directory(host, "snapshot", "state"),
             Action::Reinstall => {
                 let state = self.cluster.node(host).directory().join("state");
                 fs::remove_dir_all(&state).expect("remove a state directory");
@@ -256,11 +265,8 @@ impl Testbed {
     }
 
     fn start_clients(&mut self, host: NodeNumber, site: &Site) {
-        static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
-        let program =
-            PROGRAM.get_or_init(|| compile("view_watch", &["-lcpg", "-lquorum", "-lvotequorum"]));
         self.cluster.node_mut(host).wait_ready();
-        let watcher = Dialogue::start(&mut self.cluster.command(host, program));
+        let watcher = Watcher::start(&self.cluster, host, site.id(host));
         self.watchers.insert(host, watcher);
         self.supervise_device(host, site);
     }
@@ -284,9 +290,22 @@ impl Testbed {
     }
 
     fn kill(&mut self, host: NodeNumber) {
+        // The others may take over before this thread runs again.
+        self.watcher(host).note_pause();
         self.cluster.node_mut(host).kill();
         self.devices.remove(&host);
-        self.watchers.remove(&host);
+        self.finish_watcher(host);
+    }
+
+    fn finish_watcher(&mut self, host: NodeNumber) {
+        self.records
+            .extend(self.watchers.remove(&host).map(Watcher::finish));
+    }
+
+    fn copy_directory(&self, host: NodeNumber, from: &str, to: &str) {
+        let [from, to] = [from, to].map(|name| self.cluster.node(host).directory().join(name));
+        let _may_not_exist = fs::remove_dir_all(&to);
+        sandbox::run(Command::new("cp").arg("-a").args([from, to]));
     }
 
     fn signal_all(&self, host: NodeNumber, signal: Signal) {

@@ -1,6 +1,7 @@
 //! One runbook on one cluster of each daemon.
 
 use std::{
+    collections::BTreeSet,
     fmt, fs,
     sync::Mutex,
     thread,
@@ -9,12 +10,14 @@ use std::{
 
 use super::{
     Runbook,
+    exception::{Exception, Exceptions},
     file::{Feature, File, letter},
     script::{Round, Step, Tool},
     site::Site,
     status::Status,
     testbed::Testbed,
     verdict::{self, Partition, Symptom},
+    voters::Voters,
     wait::{History, Wait},
 };
 use crate::{Flavour, HANG, LOOK_PERIOD, NodeNumber, now_ns, sandbox};
@@ -26,21 +29,25 @@ pub struct Trial {
     pub ending: Ending,
     /// Each time that our daemon was rightly stricter than corosync.
     pub forced: Vec<Forced>,
+    /// The exceptions under which clients have had quorum on two sides.
+    pub excused: BTreeSet<Exception>,
+    /// The longest overlap without an exception that was short enough to be a late callback.
+    pub latency: Duration,
     /// The rounds, and what the tools showed after each.
     pub transcript: Vec<String>,
     /// All that our `corosync-quorumtool` showed at the ends of rounds.
     pub shown: Vec<Status>,
-    /// Measurements, and why a trial that holds has ended early.
+    /// Measurements, and why the comparison has ended early.
     remarks: Vec<String>,
 }
 
 /// The end of a trial.
 #[derive(Debug, Default)]
 pub enum Ending {
-    /// Our daemon did at least as well as corosync.
+    /// Our daemon kept the guarantee.
     #[default]
     Holds,
-    /// It did worse, with these details.
+    /// It did not, with these details.
     Worse(Symptom, String),
     /// corosync crashed, hung or formed no ring, so there is nothing to compare with.
     NoReference(String),
@@ -61,6 +68,17 @@ impl Trial {
         let mut rounds = runbook.script.rounds.iter();
         if let Err(ending) = rounds.try_for_each(|round| player.play(round)) {
             player.trial.ending = ending;
+            if !player.trial.ending.is_worse()
+                && let Err(ending) = player.finish_alone()
+            {
+                player.trial.ending = ending;
+            }
+        }
+        // A split takes the place of any ending that another trial could outvote.
+        if !player.trial.ending.is_decisive()
+            && let Err(ending) = player.check_sides()
+        {
+            player.trial.ending = ending;
         }
         player.keep_logs(number);
         player.trial
@@ -71,11 +89,14 @@ impl fmt::Display for Trial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.ending {
             Ending::Holds => f.write_str("holds")?,
-            Ending::Worse(symptom, details) => write!(f, "WORSE, {symptom:?}: {details}")?,
+            Ending::Worse(symptom, details) => write!(f, "FAILS, {symptom:?}: {details}")?,
             Ending::NoReference(details) => write!(f, "corosync fails: {details}")?,
         }
         for Forced { reason, waiting } in &self.forced {
             write!(f, "; stricter ({reason:?}): {waiting}")?;
+        }
+        for exception in &self.excused {
+            write!(f, "; excused split ({exception:?})")?;
         }
         self.remarks.iter().try_for_each(|it| write!(f, "; {it}"))
     }
@@ -103,10 +124,14 @@ struct Player<'a> {
     theirs: Testbed,
     site: Site,
     history: History,
-    /// What our `corosync-cfgtool -R` has printed in this round.
+    voters: Voters,
+    exceptions: Exceptions,
+    /// The number of steps that our cluster has been through.
+    played: usize,
+    /// The partitions at the end of the last round.
+    before: Vec<Partition>,
+    /// What our `corosync-cfgtool -R` has printed in this round, if it had to apply the files.
     reload_answer: Option<String>,
-    /// The hosts that our advice has forced, and all that have been in a partition with them since.
-    forced_side: Vec<NodeNumber>,
     trial: Trial,
 }
 
@@ -122,7 +147,10 @@ impl<'a> Player<'a> {
             site: Site::default(),
             history: History::default(),
             reload_answer: None,
-            forced_side: Vec::new(),
+            voters: Voters::default(),
+            exceptions: Exceptions::default(),
+            played: 0,
+            before: Vec::new(),
             trial: Trial::default(),
         }
     }
@@ -132,61 +160,235 @@ impl<'a> Player<'a> {
         self.reload_answer = None;
         let began_ns = now_ns();
         for step in &round.steps {
-            self.site.apply(step);
-            self.history.apply(step);
+            self.played += 1;
             match step {
                 Step::Run(host, tool) => self.run_on_both(*host, *tool)?,
                 _ => self.play_on_both(step)?,
             }
         }
-        let mut partitions = self.compare()?;
-        if let Some((symptom, partition)) = verdict::worst(&partitions) {
-            partitions = self.take_way_out(symptom, partition)?;
+        if !self.site.is_predictable() {
+            return self.watch();
         }
-        for partition in partitions.iter().filter(|it| it.ours.is_quorate) {
-            self.history.record(partition);
-            if self.knows_force(partition) {
-                self.forced_side.extend(&partition.members);
+        for step in &round.steps {
+            if let Step::Quorate(hosts) | Step::Blocked(hosts) = step {
+                assert!(
+                    self.site.partitions().contains(hosts),
+                    "{step:?} names no partition"
+                );
             }
         }
+        let mut partitions = self.compare(round)?;
+        if round.only_reloads() {
+            self.check_quorum_kept(began_ns)?;
+        }
+        if let Some((symptom, partition)) = self.broken_promise(round, &partitions) {
+            return Err(Ending::Worse(symptom, partition.to_string()));
+        }
+        if let Some((symptom, partition)) = difference(round, &partitions) {
+            partitions = self.take_way_out(round, symptom, partition)?;
+        }
+        // corosync-qnetd may choose another side in each of the two clusters.
+        for partition in partitions.iter().filter(|it| !it.file.has_device()) {
+            if partition.is_withheld() {
+                self.check_waiting(partition)?;
+            }
+        }
+        self.record(partitions);
         if round.steps.contains(&Step::Timed) {
             self.compare_times(began_ns)?;
         }
         Ok(())
     }
 
-    fn knows_force(&self, partition: &Partition) -> bool {
-        self.forced_side
-            .iter()
-            .any(|host| partition.members.contains(host))
+    /// Plays the steps that are left when the comparison has ended. They must not split our cluster,
+    /// whatever has become of corosync's.
+    fn finish_alone(&mut self) -> Result<(), Ending> {
+        let mut skipped = self.played;
+        for round in &self.runbook.script.rounds {
+            let Some(steps) = round.steps.get(skipped..) else {
+                skipped -= round.steps.len();
+                continue;
+            };
+            skipped = 0;
+            for step in steps {
+                self.note(format_args!("without corosync: {step:?}"));
+                if let Step::Run(host, tool) = step {
+                    let _may_be_refused = self.run_on_ours(*host, *tool);
+                } else {
+                    let began_ns = now_ns();
+                    self.site.apply(step);
+                    let result = thread::scope(|scope| {
+                        scope.spawn(|| self.ours.play(step, &self.site)).join()
+                    });
+                    self.follow(step, began_ns);
+                    result.map_err(|_| {
+                        Ending::Worse(Symptom::Unsettled, format!("{step:?} fails"))
+                    })?;
+                }
+            }
+            self.watch()?;
+        }
+        Ok(())
+    }
+
+    /// Ends a round whose rings may not be the predicted ones, and checks only for two sides.
+    fn watch(&mut self) -> Result<(), Ending> {
+        let began = Instant::now();
+        while began.elapsed() < PATIENCE
+            && (self.ours.settled_at(&self.site).is_err() || began.elapsed() < self.quiet_time())
+        {
+            thread::sleep(LOOK_PERIOD);
+        }
+        self.record(Vec::new());
+        self.ours
+            .check_alive(&self.site)
+            .map_err(|details| Ending::Worse(Symptom::Crash, details))?;
+        self.check_sides()
+    }
+
+    /// Notes a step that has taken effect in our cluster.
+    fn follow(&mut self, step: &Step, began_ns: u64) {
+        self.history.apply(step);
+        self.voters.apply(step, &self.site);
+        self.exceptions
+            .apply(step, began_ns..now_ns(), &self.site, &self.voters);
+    }
+
+    /// Notes how a round has ended.
+    fn record(&mut self, partitions: Vec<Partition>) {
+        let mut quorate = BTreeSet::new();
+        for partition in partitions.iter().filter(|it| it.ours.is_quorate) {
+            self.history.record(partition);
+            self.voters.record(partition, &self.site);
+            quorate.insert(partition.members.clone());
+        }
+        self.exceptions.settle(now_ns(), &self.site, quorate);
+        self.before = partitions;
+    }
+
+    /// Fails if clients have had quorum on two sides at any time so far, without an exception.
+    fn check_sides(&mut self) -> Result<(), Ending> {
+        for overlap in self.ours.overlaps() {
+            let Some(time_ns) = overlap.certain_ns() else {
+                if self
+                    .exceptions
+                    .excuse(overlap.hosts, &overlap.time_ns)
+                    .is_none()
+                {
+                    self.trial.latency = self.trial.latency.max(overlap.duration());
+                }
+                continue;
+            };
+            let exception = self.exceptions.excuse(overlap.hosts, &time_ns);
+            let Some(exception) = exception.filter(|_| self.runbook.may_split) else {
+                return Err(Ending::Worse(Symptom::SplitBrain, overlap.to_string()));
+            };
+            self.trial.excused.insert(exception);
+        }
+        Ok(())
+    }
+
+    /// Rule 2: a file only asks for other voters, and a refusal changes nothing.
+    fn check_quorum_kept(&self, since_ns: u64) -> Result<(), Ending> {
+        for partition in self.before.iter().filter(|it| it.ours.is_quorate) {
+            let Partition { members, ours, .. } = partition;
+            // A reload that is applied ends force, and corosync-qdevice votes by the new file.
+            let may_end = self.reload_answer.is_some() && (ours.is_forced() || ours.needs_device());
+            let may_have_left = !members.is_subset(&self.site.partition_of(partition.first()));
+            if !may_end
+                && !may_have_left
+                && members
+                    .iter()
+                    .any(|&host| self.ours.has_lost_quorum(host, since_ns))
+            {
+                return Err(Ending::Worse(
+                    Symptom::ReloadCostsQuorum,
+                    format!("before it, {partition}"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// What the rules or the script demand, whatever corosync does.
+    fn broken_promise<'p>(
+        &self,
+        round: &Round,
+        partitions: &'p [Partition],
+    ) -> Option<(Symptom, &'p Partition)> {
+        partitions.iter().find_map(|partition| {
+            let members = &partition.members;
+            if partition.ours.is_quorate {
+                return round
+                    .blocks(members)
+                    .then_some((Symptom::WrongQuorum, partition));
+            }
+            let is_promised = round.steps.contains(&Step::Quorate(members.clone()))
+                || self.voters.promise_quorum(members, &self.site);
+            is_promised.then_some((Symptom::NoQuorum, partition))
+        })
+    }
+
+    /// Quorum is withheld only while a listed node or a stored voter is absent, and the tool names
+    /// such a node. Returns the `N` of the `-e N` that it advises.
+    fn check_waiting(&self, partition: &Partition) -> Result<u32, Ending> {
+        let worse = |symptom| Ending::Worse(symptom, partition.to_string());
+        let absent = self.voters.absent(&partition.members, &self.site);
+        let is_named = !self
+            .voters
+            .ids_of(&absent)
+            .is_disjoint(&partition.ours.named_nodes());
+        if is_named || self.voters.may_have_unknown_voters(&partition.members) {
+            partition
+                .ours
+                .way_out()
+                .ok_or_else(|| worse(Symptom::NoWayOut))
+        } else if absent.is_empty() {
+            Err(worse(Symptom::NoQuorum))
+        } else {
+            Err(worse(Symptom::NamesNobody))
+        }
     }
 
     fn play_on_both(&mut self, step: &Step) -> Result<(), Ending> {
+        let began_ns = now_ns();
+        self.site.apply(step);
         let site = &self.site;
         let [ours, theirs] = thread::scope(|scope| {
             [&mut self.ours, &mut self.theirs]
                 .map(|testbed| scope.spawn(|| testbed.play(step, site)))
                 .map(thread::ScopedJoinHandle::join)
         });
+        self.follow(step, began_ns);
         ours.map_err(|_| Ending::Worse(Symptom::Unsettled, format!("{step:?} fails")))?;
         theirs.map_err(|_| Ending::NoReference(format!("{step:?} fails")))
     }
 
     /// A command that corosync refuses is no part of a procedure, so our daemon does not get it.
     fn run_on_both(&mut self, host: NodeNumber, tool: Tool) -> Result<(), Ending> {
+        // This reload must change nothing, so the reference is a cluster that has not had it.
+        if tool == Tool::Reload && !self.site.can_reload(host) {
+            let _not_applied = self.run_on_ours(host, tool);
+            return Ok(());
+        }
         if !self.theirs.run(host, tool).status.success() {
             if tool == Tool::Reload {
+                let _may_be_refused = self.run_on_ours(host, tool);
                 return Err(Ending::NoReference(format!("{tool} fails")));
             }
             self.note(format_args!("corosync refuses {tool}"));
             return Ok(());
         }
+        let began_ns = now_ns();
         let Err(refusal) = self.run_on_ours(host, tool) else {
             return Ok(());
         };
+        if tool == Tool::Reload {
+            return self.end_with_refused_reload(host, began_ns, refusal);
+        }
         let partitions = self.settle(now_ns())?;
         let justifies = |it: &Partition| {
-            let is_rival = !it.members.contains(&host) && tool != Tool::Reload;
+            let is_rival = !it.members.contains(&host);
             let was_saved = it.members.contains(&host) && !it.theirs.is_quorate;
             it.ours.is_quorate && (is_rival || was_saved)
         };
@@ -198,7 +400,7 @@ impl<'a> Player<'a> {
         let has_reason = match tool {
             Tool::Expected(_) => partitions.iter().any(is_futile),
             Tool::Votes(_) => partitions.iter().any(must_wait),
-            Tool::Reload | Tool::Status => false,
+            Tool::Reload | Tool::Unblock | Tool::Status => false,
         };
         let names_better = has_reason && refusal.contains("`corosync-quorumtool -e");
         if !names_better && !partitions.iter().any(justifies) {
@@ -209,7 +411,28 @@ impl<'a> Player<'a> {
         Err(Ending::Holds)
     }
 
+    /// Valid files are refused only to keep the vote of corosync-qdevice. corosync has applied them,
+    /// so the clusters differ from now on.
+    fn end_with_refused_reload(
+        &mut self,
+        host: NodeNumber,
+        began_ns: u64,
+        refusal: String,
+    ) -> Result<(), Ending> {
+        let own = self.before.iter().find(|it| it.members.contains(&host));
+        if !own.is_some_and(|it| it.ours.needs_device()) {
+            return Err(Ending::Worse(Symptom::Refused, refusal));
+        }
+        self.watch()?;
+        if self.ours.has_lost_quorum(host, began_ns) {
+            return Err(Ending::Worse(Symptom::ReloadCostsQuorum, refusal));
+        }
+        self.trial.remarks.push(format!("ends at {refusal}"));
+        Err(Ending::Holds)
+    }
+
     fn run_on_ours(&mut self, host: NodeNumber, tool: Tool) -> Result<(), String> {
+        let began_ns = now_ns();
         let output = self.ours.run(host, tool);
         let text = [output.stdout, output.stderr].concat();
         let answer = format!(
@@ -218,92 +441,80 @@ impl<'a> Player<'a> {
             String::from_utf8_lossy(&text)
         );
         self.note(&answer);
+        if !output.status.success() || tool == Tool::Reload && !self.site.can_reload(host) {
+            return Err(answer);
+        }
         if tool == Tool::Reload {
-            self.reload_answer = Some(answer.clone());
+            self.reload_answer = Some(answer);
         }
-        if output.status.success() {
-            Ok(())
-        } else {
-            Err(answer)
-        }
+        let step = Step::Run(host, tool);
+        self.site.apply(&step);
+        self.follow(&step, began_ns);
+        Ok(())
     }
 
     /// Follows the advice of our tool, if our daemon may be stricter. Returns the state after that.
     fn take_way_out(
         &mut self,
+        round: &Round,
         symptom: Symptom,
         partition: &Partition,
     ) -> Result<Vec<Partition>, Ending> {
         let worse = |symptom| Ending::Worse(symptom, partition.to_string());
-        // The script does not know of the force, and has started a node that it has declared off.
-        if symptom == Symptom::SplitBrain
-            && !self.forced_side.is_empty()
-            && !self.knows_force(partition)
-        {
-            let remark =
-                "ends in a SPLIT BRAIN: a node that force has declared off runs out of reach";
-            self.trial.remarks.push(remark.to_owned());
-            return Err(Ending::Holds);
-        }
-        if symptom == Symptom::SplitBrain && self.has_pair_met_sooner(partition) {
-            let remark = "ends in a SPLIT BRAIN of two_node: corosync's pair had not met yet";
-            self.trial.remarks.push(remark.to_owned());
-            return Err(Ending::Holds);
-        }
         if !matches!(symptom, Symptom::NoQuorum | Symptom::FewerVotes) {
             return Err(worse(symptom));
         }
         let reason = self.history.reason_for(partition);
         let was_refused = self.ours.has_qnetd_chosen_others();
         let reason = reason.or(was_refused.then_some(Wait::DeviceVote));
+        let has_just_started = partition.theirs.device == 0
+            && self.voters.wait_after_start(&partition.members, &self.site);
+        let reason = reason.or(has_just_started.then_some(Wait::JustStarted));
         let reason = reason.ok_or_else(|| worse(symptom))?;
         if self.trial.forced.len() == self.runbook.forces_max {
             return Err(worse(Symptom::NeedsForce));
         }
-        let votes = partition
-            .ours
-            .way_out()
-            .ok_or_else(|| worse(Symptom::NoWayOut))?;
+        let votes = self.check_waiting(partition)?;
         if let Some(answer) = &self.reload_answer
             && !answer.contains("corosync-quorumtool -e")
         {
             return Err(Ending::Worse(Symptom::NoWayOut, answer.clone()));
         }
         let waiting = partition.ours.waiting.clone().unwrap_or_default();
-        self.forced_side = partition.members.iter().copied().collect();
         self.trial.forced.push(Forced { reason, waiting });
 
+        // Unlike at the end of the last round, the members may have no quorum.
+        self.record(Vec::new());
         // corosync gets the command, too, so that both run the same risk from now on.
         self.theirs.run(partition.first(), Tool::Expected(votes));
         self.run_on_ours(partition.first(), Tool::Expected(votes))
             .map_err(|refusal| Ending::Worse(Symptom::ForceFails, refusal))?;
-        let partitions = self.compare()?;
+        let partitions = self.compare(round)?;
         match verdict::worst(&partitions) {
             Some((_, partition)) => Err(Ending::Worse(Symptom::ForceFails, partition.to_string())),
             None => Ok(partitions),
         }
     }
 
-    /// With `two_node`, a node has quorum alone once it has met the other one. Our daemon joins
-    /// sooner, so a cut can come after our pair has met, and before corosync's has.
-    fn has_pair_met_sooner(&self, partition: &Partition) -> bool {
-        let host = partition.first();
-        partition.file.has(Feature::TwoNode)
-            && self.ours.has_met_another(host)
-            && !self.theirs.has_met_another(host)
-    }
-
-    /// The state of both clusters as soon as ours is no worse, or else after [`PATIENCE`].
-    fn compare(&mut self) -> Result<Vec<Partition>, Ending> {
+    /// The state of both clusters as soon as ours is as it should be, or else after [`PATIENCE`].
+    /// There is no patience with two sides.
+    fn compare(&mut self, round: &Round) -> Result<Vec<Partition>, Ending> {
         let mut partitions = self.settle(now_ns())?;
         let deadline = Instant::now() + PATIENCE;
-        while verdict::worst(&partitions).is_some() && Instant::now() < deadline {
-            partitions = self.settle(now_ns())?;
+        while self.check_sides().is_ok() && Instant::now() < deadline {
+            match self
+                .broken_promise(round, &partitions)
+                .or_else(|| difference(round, &partitions))
+            {
+                None | Some((Symptom::WrongQuorum, _)) => break,
+                Some(_) => partitions = self.settle(now_ns())?,
+            }
         }
         for partition in &partitions {
             self.note(partition);
             self.trial.shown.push(partition.ours.clone());
         }
+        self.check_sides()?;
         Ok(partitions)
     }
 
@@ -342,9 +553,7 @@ impl<'a> Player<'a> {
         let [ours, theirs] = [&self.ours, &self.theirs].map(|it| it.quorate_rings(&self.site));
         let details =
             format!("a removed host is a member; rings with quorum: {ours}, corosync {theirs}");
-        if ours > theirs.max(1) {
-            Ending::Worse(Symptom::SplitBrain, details)
-        } else if ours == 0 && theirs > 0 {
+        if ours == 0 && theirs > 0 {
             Ending::Worse(Symptom::NoQuorum, details)
         } else {
             self.trial.remarks.push(format!("ends when {details}"));
@@ -442,7 +651,13 @@ impl<'a> Player<'a> {
     }
 }
 
-/// How long a symptom has to last. That is three times the longest lease with the short token.
+/// The gravest difference from corosync, unless the script expects it.
+fn difference<'p>(round: &Round, partitions: &'p [Partition]) -> Option<(Symptom, &'p Partition)> {
+    verdict::worst(partitions)
+        .filter(|(symptom, it)| *symptom != Symptom::NoQuorum || !round.blocks(&it.members))
+}
+
+/// How long quorum may take. That is three times the longest lease with the short token.
 const PATIENCE: Duration = Duration::from_secs(15);
 /// What a busy machine may add to a time.
 const SLACK: Duration = Duration::from_secs(3);

@@ -7,12 +7,16 @@ use super::{
     status::Status,
 };
 
-/// A way in which our daemon ends worse than corosync.
+/// A way in which our daemon breaks the guarantee, or ends worse than corosync.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Symptom {
-    /// Several partitions have quorum, and more than with corosync.
+    /// Clients have had quorum on two sides, and no exception applies.
     SplitBrain,
-    /// No partition has quorum, but one has with corosync.
+    /// An edit or a reload, applied or refused, has ended quorum.
+    ReloadCostsQuorum,
+    /// A partition has quorum where the rules give none.
+    WrongQuorum,
+    /// The rules promise quorum, or corosync gives it and no rule withholds it.
     NoQuorum,
     /// All listed nodes are members, and have fewer votes than with corosync.
     FewerVotes,
@@ -22,6 +26,8 @@ pub enum Symptom {
     Refused,
     /// Quorum or votes are rightly withheld, but the tool names no `corosync-quorumtool -e N`.
     NoWayOut,
+    /// The line `Waiting:` names no absent node.
+    NamesNobody,
     /// That command does not help.
     ForceFails,
     /// The runbook needs force more often than it may.
@@ -44,18 +50,13 @@ pub(super) struct Partition {
     pub(super) theirs: Status,
 }
 
-/// The gravest symptom, and a partition that has it.
+/// The gravest difference from corosync, and a partition that has it.
 pub(super) fn worst(partitions: &[Partition]) -> Option<(Symptom, &Partition)> {
     let ours = partitions.iter().filter(|it| it.ours.is_quorate).count();
     let theirs = partitions.iter().filter(|it| it.theirs.is_quorate).count();
     let find = |symptom, has_it: fn(&Partition) -> bool| {
         Some((symptom, partitions.iter().find(|it| has_it(it))?))
     };
-    if ours > theirs.max(1) {
-        return find(Symptom::SplitBrain, |it| {
-            it.ours.is_quorate && !it.theirs.is_quorate
-        });
-    }
     // Which partition has quorum may differ, because qnetd can vote for the first one that asks.
     if ours == 0 && theirs > 0 {
         return find(Symptom::NoQuorum, |it| it.theirs.is_quorate);
@@ -76,8 +77,11 @@ impl Partition {
 
     /// Whether it leaves quorum to another partition, unlike corosync, and does not say why.
     fn yields_silently(&self) -> bool {
-        let is_withheld = self.theirs.is_quorate && !self.ours.is_quorate;
-        is_withheld && !self.file.has_device() && self.ours.waiting.is_none()
+        self.is_withheld() && !self.file.has_device() && self.ours.waiting.is_none()
+    }
+
+    pub(super) fn is_withheld(&self) -> bool {
+        self.theirs.is_quorate && !self.ours.is_quorate
     }
 
     fn lacks_votes(&self) -> bool {

@@ -1,4 +1,5 @@
-//! Decides whether absent nodes could have quorum, as far as the members of a partition can know.
+//! Decides which rule of the guarantee lets a partition wait for absent nodes. That a node is absent
+//! is not enough: otherwise a daemon without any failover would pass.
 //!
 //! It reasons from the steps, and from the partitions that have had quorum. It shares no code with
 //! the daemon, and reads none of the daemon's reasons.
@@ -15,22 +16,21 @@ use crate::NodeNumber;
 /// Why our daemon may withhold quorum or votes that corosync gives.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Wait {
-    /// The absent nodes win by votes that were in use earlier, and may still count by those.
+    /// Rule 2: the absent nodes have a majority of earlier voters, and may still count by those.
     EarlierVotes,
-    /// They have half of the votes of an earlier file. If an edit gave quorum to this half, the
-    /// same edit could have given it to them.
+    /// Rule 2: they have half of the earlier votes, so the members have no quorum by those.
     OtherHalf,
-    /// They win together with members that have a new state directory. Those may have agreed to
-    /// leave the cluster to the absent nodes, and have forgotten it.
+    /// Rule 3: too few members have their state, because they are new or reinstalled.
     LostState,
-    /// They have half of the votes and the lowest id. corosync passes that privilege on when the
-    /// node fails, without its knowledge.
+    /// Rule 4: all members have just started, and have no majority by their file.
+    JustStarted,
+    /// Rule 1: the absent half has the tie-breaker. corosync passes it on when its node fails.
     TieBreaker,
-    /// They have at least half of the votes, and have failed within the window of
-    /// `last_man_standing`. corosync notices that later, and has dropped the first of them by then.
+    /// Rule 2: at least half of the voters have failed within the window of `last_man_standing`.
+    /// corosync notices that later, and has dropped the first of them by then.
     WithinWindow,
-    /// They had the vote of corosync-qnetd when the members asked for it. They got it before they
-    /// failed, because our daemon notices a crash sooner.
+    /// Rule 1: the absent nodes had the vote of corosync-qnetd when the members asked for it. They
+    /// got it before they failed, because our daemon notices a crash sooner.
     DeviceVote,
 }
 
@@ -59,7 +59,7 @@ impl History {
                 self.rules = vec![Rule::of(file)];
                 self.informed.clear();
             }
-            Step::Each(Action::Reinstall, hosts) => {
+            Step::Each(Action::Reinstall | Action::Restore, hosts) => {
                 self.informed = &self.informed - hosts;
                 for rule in &mut self.rules {
                     rule.witnesses = &rule.witnesses - hosts;
