@@ -10,6 +10,7 @@ use super::{
     script::{Script, Step},
     site::Site,
 };
+use crate::NodeNumber;
 
 /// A script that depends only on the seed.
 #[must_use]
@@ -128,7 +129,7 @@ impl Author {
         }
         let at = letter(host);
         let is_whole = members == self.file.hosts();
-        match self.rng.u8(..18) {
+        match self.rng.u8(..26) {
             0..5 if !is_whole => Some(format!("expected {at} {}", members.len())),
             5 => Some(format!("expected {at} {}", self.rng.u8(1..=5))),
             // corosync-qdevice refuses to run with ffsplit beside a node with several votes.
@@ -151,8 +152,53 @@ impl Author {
                     letters(&members)
                 ))
             }
+            18..21 => self.refused_reload(host),
+            21..24 => self.grow(host),
+            24.. => {
+                let lost = &self.some(&members) | &self.some(&self.file.hosts());
+                let steps = together([each("stop", &(&lost & &members)), each("reinstall", &lost)]);
+                Some(format!("{steps}; {}", each("start", &self.some(&lost))?))
+            }
             _ => None,
         }
+    }
+
+    /// Reloads a longer list that has a typo, or that only one member has, and puts the files back.
+    fn refused_reload(&mut self, host: NodeNumber) -> Option<String> {
+        let mut file = self.grown_file()?;
+        let mut edited = self.site.running.clone();
+        if edited.len() > 1 && self.rng.bool() {
+            edited = Hosts::from([host]);
+        } else {
+            file.typo = self.rng.choice(edited.iter().copied());
+        }
+        let edited = letters(&edited);
+        Some(format!(
+            "copy {edited} {file}, reload {}, copy {edited} {}",
+            letter(host),
+            self.file
+        ))
+    }
+
+    /// Lists more hosts. They start before the reload, or are left to later steps.
+    fn grow(&mut self, host: NodeNumber) -> Option<String> {
+        let file = self.grown_file()?;
+        let added = letters(&(&file.hosts() - &self.file.hosts()));
+        let at = letter(host);
+        Some(if self.rng.u8(..3) == 0 {
+            format!("file {file}, reload {at}")
+        } else {
+            format!("file {file}, start {added}; reload {at}")
+        })
+    }
+
+    fn grown_file(&mut self) -> Option<File> {
+        let mut file = self.file.clone();
+        for host in self.some(&(&hosts("abcde") - &file.hosts())) {
+            file.ids.insert(host, free_id(&file)?);
+        }
+        set_two_node(&mut file);
+        (file.ids != self.file.ids).then_some(file)
     }
 
     /// Adds a host, or removes one or all that are off.
@@ -162,8 +208,7 @@ impl Author {
         match self.rng.u8(..5) {
             0..2 => {
                 let host = self.rng.choice(&hosts("abcde") - &file.hosts())?;
-                let id = (1..=5).find(|id| file.ids.values().all(|used| used != id))?;
-                file.ids.insert(host, id);
+                file.ids.insert(host, free_id(&file)?);
             }
             2 => {
                 file.ids.remove(&self.rng.choice(file.hosts())?);
@@ -216,6 +261,10 @@ fn new_file(rng: &mut Rng) -> File {
     File::parse(&setup.split(' ').collect::<Vec<_>>())
 }
 
+fn free_id(file: &File) -> Option<u32> {
+    (1..=5).find(|id| file.ids.values().all(|used| used != id))
+}
+
 /// As pcs does whenever the node list changes.
 fn set_two_node(file: &mut File) {
     file.features.remove(&Feature::TwoNode);
@@ -235,7 +284,8 @@ fn together(steps: impl IntoIterator<Item = Option<String>>) -> String {
 /// The rounds between the first start and the final repair.
 const ROUNDS: usize = 7;
 
-const SETUPS: [&str; 16] = [
+const SETUPS: [&str; 17] = [
+    "a",
     "ab",
     "ab two_node",
     "bc ids=12 two_node",
