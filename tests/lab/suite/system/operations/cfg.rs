@@ -31,8 +31,8 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [DebianCorosync] a_good_file_on_every_node_is_applied_on_every_node,
         [DebianCorosync] a_key_that_needs_a_restart_holds_up_no_reload,
         [DebianCorosync] the_log_goes_to_another_place_after_a_reload,
-        [DebianCorosync] new_nodes_that_start_with_a_refused_file_are_the_only_ones_with_quorum,
-        [Qdevice] nodes_that_start_with_a_file_refused_for_qdevice_found_no_cluster,
+        [DebianCorosync] new_nodes_that_start_with_a_file_that_is_not_applied_wait_for_the_cluster,
+        [Qdevice] nodes_that_start_with_a_file_refused_for_qdevice_form_no_cluster,
         [DebianCorosync] a_node_joins_after_a_reload_and_without_a_restart_of_the_others,
         [] a_new_cluster_key_reaches_all_nodes_and_is_there_after_a_restart,
         [] a_signal_reloads_too,
@@ -402,7 +402,7 @@ fn the_log_goes_to_another_place_after_a_reload() {
     }
 }
 
-fn new_nodes_that_start_with_a_refused_file_are_the_only_ones_with_quorum() {
+fn new_nodes_that_start_with_a_file_that_is_not_applied_wait_for_the_cluster() {
     let mut cluster = Cluster::new(Spec {
         flavour: Flavour::Ours,
         nodes: 5,
@@ -410,46 +410,22 @@ fn new_nodes_that_start_with_a_refused_file_are_the_only_ones_with_quorum() {
     });
     let [first, second] = start_as_pair(&mut cluster);
     wait_quorate(&cluster, &[1, 2]);
-    let short = fs::read_to_string(cluster.node(1).config()).expect("it has a file");
-    let refuse = |cluster: &mut Cluster, text: &str, reason| {
-        cluster.node(1).edit_config(|_| text.to_owned());
-        let own = sandbox::program("corosync-cfgtool");
-        let (code, _, errors) = run(cluster, 1, own.to_str().expect("UTF-8"), &["-R"]);
-        assert_ne!(code, Some(0));
-        assert!(errors.contains(reason), "{errors}");
-        assert!(
-            errors.contains(
-                "Waiting: a changed or reloaded file gives quorum to absent nodes 3, 4, 5"
-            ),
-            "{errors}"
-        );
-        let ctl = sandbox::program("corosyncctl");
-        let (_, _, errors) = run(cluster, 1, ctl.to_str().expect("UTF-8"), &["reload"]);
-        assert!(
-            errors.contains("waiting: a changed or reloaded file"),
-            "{errors}"
-        );
-    };
-
-    let renamed = first.replace("cluster_name = \"", "cluster_name = \"other-");
-    refuse(&mut cluster, &renamed, "a reload cannot change it");
-    cluster.node(1).edit_config(|_| short);
+    cluster.node(1).edit_config(|_| first);
     assert_eq!(cfgtool(&cluster, 1, &["-R"]).0, Some(0));
-    wait_quorate(&cluster, &[1, 2]);
-
-    refuse(&mut cluster, &first, "this cluster ignores new nodes");
     for number in 3..=5 {
         cluster.start_node(number);
     }
-    wait_quorate(&cluster, &[3, 4, 5]);
-    assert!(!is_quorate(&cluster, 1) && !is_quorate(&cluster, 2));
+    cluster
+        .node_mut(3)
+        .wait_log("start or connect node 1, node 2;");
+    assert!(is_quorate(&cluster, 1) && !is_quorate(&cluster, 3));
 
     cluster.node(2).edit_config(|_| second);
     assert_eq!(cfgtool(&cluster, 1, &["-R"]).0, Some(0));
     wait_quorate(&cluster, &[1, 2, 3, 4, 5]);
 }
 
-fn nodes_that_start_with_a_file_refused_for_qdevice_found_no_cluster() {
+fn nodes_that_start_with_a_file_refused_for_qdevice_form_no_cluster() {
     let mut cluster = Cluster::new(Spec {
         flavour: Flavour::Ours,
         hosts: true,
@@ -490,7 +466,7 @@ fn nodes_that_start_with_a_file_refused_for_qdevice_found_no_cluster() {
     cluster.wait_ring(&[2, 3]);
     let shown = cluster.run_on(2, sandbox::program("corosync-quorumtool"), ["-s"]);
     let shown = String::from_utf8_lossy(&shown.stdout);
-    assert!(shown.contains("have no stored votes"), "{shown}");
+    assert!(shown.contains("no member has stored votes"), "{shown}");
     assert!(is_quorate(&cluster, 1) && !is_quorate(&cluster, 2));
 }
 
