@@ -161,16 +161,9 @@ pub fn with_remedy(state: &VoteState, obstacle: &Obstacle) -> String {
 }
 
 fn absent_voters(tally: &Tally<'_>) -> BTreeSet<u32> {
-    let mut absent = BTreeSet::new();
-    for set in tally.sets() {
-        let mut voters = tally.attendance(set);
-        // A voter that has missed the bootstrap may be here for the first time.
-        voters
-            .absent
-            .retain(|node| voters.counted.iter().all(|it| it.voter != *node));
-        absent.extend(voters.absent);
-    }
-    absent
+    let sets = tally.sets().iter();
+    sets.flat_map(|set| tally.attendance(set).awaited())
+        .collect()
 }
 
 /// Why the tie-breaker or corosync-qdevice gives no quorum to the members, and the way out. An

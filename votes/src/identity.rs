@@ -89,6 +89,13 @@ impl Attendance {
         position.is_ok()
     }
 
+    /// The absent voters, without one that has missed the bootstrap and is here for the first time.
+    pub(crate) fn awaited(mut self) -> Vec<u32> {
+        self.absent
+            .retain(|node| self.counted.iter().all(|it| it.voter != *node));
+        self.absent
+    }
+
     /// The voter for which a member counts.
     pub(crate) fn voter_of(&self, node: u32) -> Option<u32> {
         Some(self.counted.iter().find(|it| it.node == node)?.voter)

@@ -114,8 +114,7 @@ impl Tally<'_> {
         }
         let missing = |set: &Arc<VoterSet>| -> u32 {
             let counted = self.known.counted(set);
-            let mut absent = self.attendance(set).absent;
-            absent.retain(|node| !self.members.contains(*node));
+            let absent = self.attendance(set).awaited();
             let voters = absent.iter().filter_map(|node| counted.voter(*node));
             voters.map(|voter| voter.votes).sum()
         };
@@ -126,20 +125,10 @@ impl Tally<'_> {
             None if listed == 0 => 0,
             // One of a pair can admit other voters alone. If it has lost its state since, only the
             // files know of them.
-            Some(pair) if self.has_substitute(pair) => stored.max(listed),
+            Some(pair) if self.attendance(pair).is_rebuilt => stored.max(listed),
             _ => stored,
         };
         (awaited > 0).then_some(awaited)
-    }
-
-    /// Whether a member with a new state directory has the address or the node id of a voter.
-    fn has_substitute(&self, set: &VoterSet) -> bool {
-        let attendance = self.attendance(set);
-        attendance.is_rebuilt
-            || attendance
-                .absent
-                .iter()
-                .any(|it| self.members.contains(*it))
     }
 
     /// An operator who has made quorum harder to get means it, so the listed votes do not help. That

@@ -507,3 +507,11 @@ fn a_node_that_has_missed_the_end_of_two_node_does_not_wait_for_all() {
     cluster.start(&[1, 2], &options(3));
     assert!(cluster.ring(&[1, 2]));
 }
+
+#[test]
+fn one_of_a_pair_that_starts_under_the_id_of_the_other_still_waits_for_it() {
+    let mut cluster = Cluster::of(&pair());
+    cluster.renumber(&[(2, 1)], &options(1));
+    assert!(!cluster.ring(&[1]));
+    assert_eq!(cluster.send(&Change::Expected(1)), Ok(true));
+}
