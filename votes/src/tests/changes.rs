@@ -1,6 +1,8 @@
 //! The rule for changes: files, restarts, devices, lost and full disks, and force.
 
 mod bootstrap;
+mod devices;
+mod overrides;
 mod runbooks;
 
 use super::*;
