@@ -475,7 +475,9 @@ impl<'a> Player<'a> {
             return Err(worse(Symptom::NeedsForce));
         }
         let votes = self.check_waiting(partition)?;
+        // The answer to a reload cannot speak of a ring that forms after it.
         if let Some(answer) = &self.reload_answer
+            && self.before.iter().any(|it| it.members == partition.members)
             && !answer.contains("corosync-quorumtool -e")
         {
             return Err(Ending::Worse(Symptom::NoWayOut, answer.clone()));
