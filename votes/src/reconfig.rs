@@ -42,13 +42,15 @@ impl Reconfiguration {
     }
 
     /// Decides the first voter set. It needs no witnesses, because there is no older one that other
-    /// nodes could count by.
-    pub(crate) fn bootstrap(&mut self, mut first: VoterSet) {
+    /// nodes could count by. If the members have had no quorum `before`, an operator has ended their
+    /// wait. That is force, so it outranks what the absent nodes may have stored.
+    pub(crate) fn bootstrap(&mut self, mut first: VoterSet, before: Verdict) {
         assert!(
             self.known.decided.is_none(),
             "only a new cluster bootstraps"
         );
-        first.version = Version::default().next();
+        let forced = u32::from(!before.is_quorate());
+        first.version = Version { forced, number: 1 };
         self.decide(Arc::new(first));
     }
 

@@ -160,3 +160,14 @@ fn a_reinstalled_node_and_its_former_partner_wait_for_all_listed_nodes() {
     assert!(advice(&cluster).contains("bring back node 3"));
     assert!(cluster.ring(&[3, 4, 5]));
 }
+
+#[test]
+fn reinstalled_nodes_that_were_unblocked_outrank_the_record_of_one_that_returns() {
+    let mut cluster = Cluster::of(&options(4));
+    cluster.start(&[1, 2, 3, 4, 5], &options(5));
+    assert!(cluster.ring(&[1, 2, 3, 4, 5]));
+    (1..=3).for_each(|node| cluster.reinstall(node, &options(5)));
+    cluster.unblock(&[1, 2, 3]);
+    cluster.start(&[1, 2, 3, 4], &options(5));
+    assert!(cluster.ring(&[1, 2, 3, 4]));
+}

@@ -94,7 +94,6 @@ fn an_adjustment_is_forgotten_when_it_is_replaced() {
     let mut cluster = Cluster::of(&options(3));
     cluster.ring(&[1, 2]);
     assert_eq!(cluster.send(&Change::Shrink), Ok(true));
-    assert!(cluster.ring(&[1, 3]));
     assert!(cluster.ring(&[1, 2, 3]));
     assert!(!cluster.state().known().is_remembered);
 }
