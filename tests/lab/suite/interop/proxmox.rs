@@ -44,7 +44,7 @@ fn a_hundred_changes_that_all_nodes_ask_for_at_once_are_applied_everywhere() {
 /// `pvecm delnode` undoes.
 fn write_config(version: u32) -> String {
     let mut nodes = String::new();
-    for id in 1..=3 + version % 2 {
+    for id in 1..=4 - version % 2 {
         nodes.push_str(&format!(
             "  node {{\n    name: node{id}\n    nodeid: {id}\n    quorum_votes: 1\n"
         ));
