@@ -28,7 +28,7 @@ fn retry(cluster: &mut Cluster, check: u64, found: [Checked; 3]) -> Option<bool>
     let now = cluster.nodes[&1].0.poll_timeout()?;
     cluster.now = now;
     cluster.with(1, |changes, out| {
-        changes.handle_timeout(now, &mut Map::default(), out)
+        changes.handle_timeout(now, &mut Map::default(), out);
     });
     cluster.order();
     for (number, checked) in (1..).zip(found) {
@@ -73,7 +73,7 @@ fn a_retry_applies_no_other_version() {
 fn a_command_that_has_failed_is_not_retried() {
     let mut cluster = Cluster::new();
     cluster.with(1, |changes, out| {
-        changes.reload(at(0), Some(COMMAND.into()), out)
+        changes.reload(at(0), Some(COMMAND.into()), out);
     });
     cluster.order();
     for (number, checked) in (1..).zip(files([2, 2, 1], 4)) {

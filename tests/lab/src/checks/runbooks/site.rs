@@ -47,7 +47,7 @@ impl Site {
             Step::QnetdDown => self.is_qnetd_down = true,
             Step::QnetdUp => self.is_qnetd_down = false,
             Step::Run(host, Tool::Reload) if self.can_reload(*host) => {
-                self.load(&self.partition_of(*host))
+                self.load(&self.partition_of(*host));
             }
             Step::Run(..) | Step::Wait(_) | Step::Timed | Step::Quorate(_) | Step::Blocked(_) => {}
         }
