@@ -39,8 +39,11 @@ pub(super) enum ChangeMessage {
     },
     /// The sender's state has changed.
     State(MemberState),
-    /// A reload that applies only if all files have this `config_version`.
-    Retry(u64),
+    /// A reload that applies only if all files have this `config_version`, and only in this ring.
+    Retry {
+        version: u64,
+        ring: protocol::RingSeq,
+    },
 }
 
 /// What a member uses, and what it has on its disk.
@@ -225,7 +228,13 @@ mod tests {
             says(CheckResult::NoQuorum("why".into()), b"\x02\x03why"),
             says(CheckResult::Absent(vec![node(7)]), b"\x03\x01\x07"),
             says(CheckResult::AgreesToLeave, b"\x04"),
-            (ChangeMessage::Retry(7), vec![9, 3, 7]),
+            (
+                ChangeMessage::Retry {
+                    version: 7,
+                    ring: protocol::RingSeq(8),
+                },
+                vec![9, 3, 7, 8],
+            ),
             (
                 ChangeMessage::State(state),
                 vec![9, 2, 1, 2, 3, 4, 5, 6, 7, 1, 8, 1, 9, 10, 11, 12, 13],

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use protocol::Instant;
+use protocol::{Instant, RingSeq};
 use tracing::{info, warn};
 
 use super::{message::ChangeMessage, vote_facts::VoteFacts};
@@ -71,7 +71,7 @@ impl ReloadRetry {
     }
 
     /// The message for the attempt that is due. `None`: the time is over.
-    pub(super) fn next_attempt(&mut self, now: Instant) -> Option<ChangeMessage> {
+    pub(super) fn next_attempt(&mut self, now: Instant, ring: RingSeq) -> Option<ChangeMessage> {
         if now > self.until {
             warn!(
                 version = self.version,
@@ -81,7 +81,10 @@ impl ReloadRetry {
             return None;
         }
         self.next = now + self.interval;
-        Some(ChangeMessage::Retry(self.version))
+        Some(ChangeMessage::Retry {
+            version: self.version,
+            ring,
+        })
     }
 
     pub(super) fn due_at(&self) -> Instant {

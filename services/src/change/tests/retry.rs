@@ -83,3 +83,15 @@ fn a_command_that_has_failed_is_not_retried() {
     assert_eq!(cluster.take(1)[2], "CS_ERR_INVALID_PARAM");
     assert_eq!(cluster.nodes[&1].0.poll_timeout(), None);
 }
+
+#[test]
+fn the_loss_of_a_member_ends_the_retries_and_one_that_is_on_its_way() {
+    let mut cluster = lagging(4);
+    cluster.with(1, |changes, out| {
+        changes.handle_timeout(at(2_000), &mut Map::default(), out);
+    });
+    cluster.form(&[1, 2], 2);
+    cluster.order_at(&[1, 2], Effectiveness::Certain);
+    assert_eq!(cluster.take(1), [""; 0]);
+    assert_eq!(cluster.nodes[&1].0.poll_timeout(), None);
+}
