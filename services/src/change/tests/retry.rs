@@ -95,3 +95,33 @@ fn the_loss_of_a_member_ends_the_retries_and_one_that_is_on_its_way() {
     assert_eq!(cluster.take(1), [""; 0]);
     assert_eq!(cluster.nodes[&1].0.poll_timeout(), None);
 }
+
+#[test]
+fn an_older_file_removes_no_member() {
+    for (versions, asker, is_removed) in [
+        ([1, 5], 1, false),
+        ([5, 5], 2, false),
+        ([5, 5], 1, true),
+        ([5, 1], 2, true),
+    ] {
+        let mut cluster = Cluster::new();
+        cluster.form(&[1, 2], 2);
+        cluster.ask(asker);
+        cluster.order_at(&[1, 2], Effectiveness::Certain);
+        // The file of node 1 lists only node 1.
+        for (number, config_version) in (1..).zip(versions) {
+            let file = ExecutiveSettings {
+                config_version,
+                ..settings(number, number, 1_000)
+            };
+            cluster.find(number, 1, Checked::Good(Box::new(file)));
+        }
+        cluster.order_at(&[1, 2], Effectiveness::Certain);
+        let removed = cluster.nodes[&1].0.removal_waits_for();
+        assert_eq!(
+            removed == [2],
+            is_removed,
+            "{versions:?}, node {asker} asks"
+        );
+    }
+}
