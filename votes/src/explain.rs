@@ -72,12 +72,14 @@ fn corosync_has_quorum(tally: &Tally<'_>, file: &VoterSet) -> bool {
         || theirs.total > ours.expected / 2
 }
 
-/// The members that have no vote in an active voter set, although their own file gives them one.
+/// The members that have no vote in an active voter set, although the file gives them one.
 pub fn without_vote(state: &VoteState) -> Vec<u32> {
     let tally = state.tally();
+    // A member that is being removed may still have the old file.
+    let agreed = state.agreed_file();
     let attendances = Vec::from_iter(tally.sets().iter().map(|set| tally.attendance(set)));
     members_where(state, |member| {
-        let listed = member.desired.file.voter(member.node);
+        let listed = agreed.unwrap_or(&member.desired.file).voter(member.node);
         let is_counted = attendances
             .iter()
             .all(|it| it.voter_of(member.node).is_some());

@@ -515,3 +515,11 @@ fn one_of_a_pair_that_starts_under_the_id_of_the_other_still_waits_for_it() {
     assert!(!cluster.ring(&[1]));
     assert_eq!(cluster.send(&Change::Expected(1)), Ok(true));
 }
+
+#[test]
+fn a_member_that_was_removed_does_not_wait_for_a_vote() {
+    let mut cluster = Cluster::of(&options(3));
+    assert!(cluster.reload(&options(2)));
+    assert!(!cluster.ring(&[1, 3]));
+    assert_eq!(explain::without_vote(cluster.state()), [0; 0]);
+}
