@@ -45,7 +45,8 @@ pub fn waiting(state: &VoteState, file: &VoterSet) -> Option<Obstacle> {
         Ok(None) => {
             let mut new: Vec<u32> = file.voters().iter().map(|voter| voter.node).collect();
             new.retain(|node| latest.voter(*node).is_none());
-            (!new.is_empty()).then_some(Obstacle::NotJoined(new))
+            // Without quorum, they would get no vote by joining.
+            (is_quorate && !new.is_empty()).then_some(Obstacle::NotJoined(new))
         }
     }
 }
@@ -135,7 +136,7 @@ pub fn with_remedy(state: &VoteState, obstacle: &Obstacle) -> String {
         absent = tally.members.absent_listed();
     }
     let name = |node: u32| match state.member(node) {
-        Some(_) => format!("the machine that was node {node} before"),
+        Some(_) => format!("any machine that was node {node} before"),
         None => format!("node {node}"),
     };
     if !absent.is_empty() {

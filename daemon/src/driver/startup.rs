@@ -171,8 +171,8 @@ fn history(state: &StateDir, votes: LoadedVotes) -> VoteHistory {
         LoadedVotes::Missing => {
             info!(
                 %file,
-                "no votes are stored: this node founds a cluster, or gets its vote from a \
-                 partition with quorum"
+                "no votes are stored: this node gets its vote from a partition with quorum, or \
+                 when all nodes of a new cluster have met"
             );
             VoteHistory::FirstStart
         }

@@ -209,6 +209,8 @@ fn redundancy(timeline: &Timeline<'_>, quorum: &Quorum, known: &[&Problem], foun
     let members = &timeline.local.view.members;
     let decisive = if members.iter().all(|node| quorum.decisive.contains(node)) {
         "any one node".to_owned()
+    } else if quorum.decisive.len() > 1 {
+        format!("one of {}", timeline.names.list(&quorum.decisive))
     } else {
         timeline.names.list(&quorum.decisive)
     };

@@ -227,12 +227,18 @@ fn reload(daemon: &Daemon) -> Result<u8, Failure> {
     })?;
     if let Some(nodes) = state(daemon, "config.reload_differs_on") {
         crate::say(&format!(
-            "Not applied yet. Nodes that lack this node's file: {nodes}. Reload again when they \
-             have it."
+            "Not applied yet. Nodes that lack this node's file: {nodes}. Reload again when all \
+             nodes have the right one."
         ));
     } else if let Some(waiting) = votes_wait_for(daemon) {
         crate::say(&format!(
             "The votes of the file are not in effect yet: {waiting}"
+        ));
+    }
+    if let Some(nodes) = state(daemon, "config.reload_waits_for") {
+        crate::say(&format!(
+            "Removed nodes are still running, and lose their votes: {nodes}. Stop corosync on them; \
+             the files are then reloaded once more."
         ));
     }
     if let Some(tie) = state(daemon, "runtime.quorum.lost_tie") {

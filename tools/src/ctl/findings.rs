@@ -138,7 +138,8 @@ pub(super) fn age(milliseconds: u64) -> String {
 /// least one.
 pub(super) fn waits_for(nodes: &[u32]) -> String {
     format!(
-        "the new node list takes effect when corosync has stopped on the removed nodes: {}",
+        "the votes follow the new node list, but the rest of the file takes effect when corosync \
+         has stopped on the removed nodes: {}",
         join(nodes, ", ")
     )
 }

@@ -183,7 +183,7 @@ fn whose_return(state: &NodeState, explanation: &Explanation) -> String {
     }
     if !enough.is_empty() {
         return format!(
-            "Any one of these would restore quorum: {}.",
+            "By the voters that the members know, any one of these would restore quorum: {}.",
             enough.join(", or ")
         );
     }

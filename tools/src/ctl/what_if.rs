@@ -90,7 +90,7 @@ impl Assumption {
             }
             Self::SameConfiguration => {
                 "nodes that return have just started, with this node's configuration and their \
-                 state directories"
+                 state directories, and know of no later change of the voters"
             }
             Self::Settled => "the voters do not change meanwhile",
             Self::DeviceStays => "the quorum device votes for the remaining nodes",

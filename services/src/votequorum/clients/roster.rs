@@ -83,7 +83,7 @@ impl Roster {
             .with(InfoFlags::QUORATE, view.is_quorate)
             .with(
                 InfoFlags::WAIT_FOR_ALL,
-                settings.wait_for_all == votes::WaitForAll::Always,
+                node.own().desired.wait_for_all == votes::WaitForAll::Always,
             )
             .with(
                 InfoFlags::LAST_MAN_STANDING,
