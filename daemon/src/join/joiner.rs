@@ -55,9 +55,13 @@ use crate::{
 /// The connect timeout for each address of the node.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 
-/// The time for each message of the node. Strangers may be ahead in its queue, and the nodes may
-/// need seconds to agree.
+/// The time for the node's greeting. Strangers may be ahead in its queue.
 const MESSAGE_MAX: Duration = Duration::from_secs(60);
+
+/// The time for its decision. The node limits that by the cluster's timeouts, which this machine does
+/// not know yet: with `token: 60000`, silent members can hold it up for minutes. So this limit is only
+/// for a node that has vanished.
+const ADMISSION_MAX: Duration = Duration::from_secs(600);
 
 /// How often to try an address that closes the connection: a flood can displace it before its hello
 /// has arrived.
@@ -293,7 +297,7 @@ async fn exchange(
             .read_answer(&answer)
             .map_err(|_| io::Error::other("the answer is incomplete or not authentic"))
     };
-    Ok(timeout(MESSAGE_MAX, admission)
+    Ok(timeout(ADMISSION_MAX, admission)
         .await
         .unwrap_or_else(|elapsed| Err(elapsed.into())))
 }
