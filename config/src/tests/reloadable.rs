@@ -180,7 +180,7 @@ fn the_common_keys_of_earlier_releases_have_the_same_names_and_digests() {
     // Together, these files give a value to each key that the nodes compare.
     let configs = [
         "",
-        "auto_tie_breaker: 1\nauto_tie_breaker_node: 2 1\nlast_man_standing: 1",
+        "auto_tie_breaker: 1\nauto_tie_breaker_node: 2 1\nlast_man_standing: 1\nwait_for_all: 1",
         "auto_tie_breaker: 1\nallow_downscale: 1\nexpected_votes: 1",
         &format!("arbiters: {ARBITER}\npreferred_node: 2"),
     ]
