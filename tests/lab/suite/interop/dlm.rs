@@ -240,6 +240,8 @@ fn node_5_joins_after(fail: fn(&mut Nodes, NodeNumber)) {
     let mut nodes = Nodes::start(
         Spec {
             nodes: 5,
+            // Node 5 starts for the first time during the fault.
+            quorum: "  wait_for_all: 0\n".to_owned(),
             ..Spec::default()
         },
         SHORT,
