@@ -298,7 +298,14 @@ impl World {
             .filter(|node| node.identity.expected)
             .count();
         let majority = expected / 2 + 1;
-        let enough = healthy.iter().filter(|healthy| **healthy).count() >= majority;
+        let count = healthy.iter().filter(|healthy| **healthy).count();
+        // A new cluster waits once for all its nodes, even for one that is broken from the start.
+        let has_voters = self
+            .nodes
+            .iter()
+            .any(|node| node.disk.voter_sets().next().is_some());
+        let is_new = self.options.quorum.is_some() && !has_voters;
+        let enough = count >= if is_new { expected } else { majority };
         let timing = self.options.timing;
         let (kept_after, given_after) = (timing.token_timeout * 2, self.given_after());
         let probation = self.probation_max();
