@@ -417,7 +417,7 @@ fn new_nodes_that_start_with_a_file_that_is_not_applied_wait_for_the_cluster() {
     }
     cluster
         .node_mut(3)
-        .wait_log("start or connect node 1, node 2;");
+        .wait_log("start or connect node 1 (node1), node 2 (node2);");
     assert!(is_quorate(&cluster, 1) && !is_quorate(&cluster, 3));
 
     cluster.node(2).edit_config(|_| second);
