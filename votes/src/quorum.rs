@@ -156,6 +156,9 @@ impl Tally<'_> {
             }
         }
         if listed.is_quorate() {
+            // Otherwise clients would see the expected votes dip until those of the file are stored.
+            let of_files = self.members.files().map(|file| file.expected());
+            listed.expected = of_files.fold(listed.expected, u32::max);
             (listed, Basis::Listed)
         } else if !has_expired {
             (current, Basis::Current)

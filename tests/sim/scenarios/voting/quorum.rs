@@ -292,8 +292,6 @@ fn the_votes_that_are_expected_outlive_a_power_cut_of_all_nodes_however_early_it
         world.restart("c");
         world.run_until_operational();
         world.run_until_quorate(&ALL, Duration::from_secs(5));
-        // The tools show the new voter set when it is stored.
-        world.run_for(Duration::from_secs(1));
         assert!(
             !told || world.expected_votes("a") == Some(5),
             "after {wait} ms"
