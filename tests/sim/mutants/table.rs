@@ -126,7 +126,7 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
                 run: no_view_excludes_a_lease,
             }]
         }
-        M::AnnouncedAtOnce => random(&[5]),
+        M::AnnouncedAtOnce => scenario!(restarted_nodes_wait_for_the_lease_of_the_third),
         M::NeededMemberAwaited => scenario!(nobody_waits_for_a_node_that_may_have_quorum_alone),
         M::RestartForgetsToWait => random(&[21]),
         M::FullQueueOvertaken => random(&[10]),

@@ -144,6 +144,27 @@ pub(crate) fn nobody_waits_for_a_node_that_may_have_quorum_alone() {
     world.finish();
 }
 
+/// Nodes A and B restart out of reach of C, which notices nothing until its lease ends.
+pub(crate) fn restarted_nodes_wait_for_the_lease_of_the_third() {
+    let options = Options {
+        quorum: Some(votes::Options::default()),
+        timing: sim::world::Timing::compatible(ms(3_000)),
+        ..Options::default()
+    };
+    let mut world = World::started(seed!(), ["a", "b", "c"], options);
+    world.run_until_quorate(&["a", "b", "c"], ms(20_000));
+    world.run_for(ms(1_000));
+    world.cut(["a", "b"], ["c"]);
+    for name in ["a", "b"] {
+        world.crash(name);
+    }
+    for name in ["a", "b"] {
+        world.restart(name);
+    }
+    world.run_until_quorate(&["a", "b"], ms(30_000));
+    world.check_invariants();
+}
+
 /// A fragment that does not continue its sender's current message must not complete it.
 pub(crate) fn a_piece_of_another_message_ends_none() {
     let mut assembler = Assembler::new(100);

@@ -123,9 +123,10 @@ pub fn crash_loop() {
 /// If that client gets the lock, which the other nodes would hand out again.
 pub fn unheard_claim() {
     let forever = Duration::from_secs(1_000);
-    for (mute, name) in NAMES[..3].iter().enumerate() {
+    // The claim is sequenced only if the token rests at that node, which depends on the seed.
+    for (seed, (mute, name)) in (0..18).zip(NAMES[..3].iter().enumerate().cycle()) {
         let other = (mute + 1) % 3;
-        let mut run = Run::new(0, Shape::Fixed, 3);
+        let mut run = Run::new(seed, Shape::Fixed, 3);
         // This reserves tokens, so that the next grant needs no further message.
         run.processes.push(Process::new(other, "y", 8_000, forever));
         run.run_for(Duration::from_secs(8));
