@@ -223,6 +223,9 @@ fn redundancy(timeline: &Timeline<'_>, quorum: &Quorum, known: &[&Problem], foun
     } else if known.iter().any(is_qdevice) || device.is_some_and(|it| it.votes > 0 && !it.is_alive)
     {
         "the vote of the quorum device".to_owned()
+    } else if timeline.local.ring.waits_for.is_some() {
+        // The votes may be those of a smaller ring, whose view clients do not have yet.
+        return;
     } else {
         // Nothing has failed: the cluster is too small.
         let mut fix = timeline
