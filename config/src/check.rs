@@ -427,10 +427,8 @@ fn with_key(
     let name = quoted(&path.to_string_lossy());
     match host.key(&path) {
         Ok(file) => {
-            if let Some(mode) = file.group_mode {
-                let message =
-                    format!("the key file {name} is accessible to its group (mode {mode:04o})");
-                report.warning(location, message);
+            if let Some(exposure) = file.exposure {
+                report.warning(location, format!("the key file {name} {exposure}"));
             }
             Some(protect(file.key))
         }
@@ -446,7 +444,14 @@ fn with_key(
                 );
                 return Some(Protection::Cleartext);
             }
-            let hint = "create one with corosync-keygen and copy it to all nodes";
+            let mut hint = "create one with corosync-keygen and copy it to all nodes".to_owned();
+            if keyfile.is_given() && !path.starts_with(directory) {
+                // A new key would be the wrong advice for a file that the unit merely hides.
+                hint = format!(
+                    "if it exists, corosync.service may hide it: move it into /etc/corosync; \
+                     otherwise {hint}"
+                );
+            }
             report.error(
                 location,
                 format!("the key file {name} cannot be used: {error}; {hint}"),

@@ -24,9 +24,7 @@ pub const KEY_BYTES: usize = 256;
 
 /// The name of the key file in the configuration directory.
 pub const NAME: &str = "authkey";
-/// The key file that `corosync.service` gives to root before each start.
-pub const SERVICE_KEY: &str = "/etc/corosync/authkey";
-/// Maximum length of a key, in bytes.
+/// Maximum length of a key, in bytes. The rest of a longer file is ignored.
 pub const KEY_BYTES_MAX: usize = LinkSettings::KEY_BYTES_MAX;
 
 /// Why a key file cannot be used.
@@ -38,38 +36,56 @@ pub enum KeyFileError {
     /// It is a directory, a device, a pipe or a socket.
     #[error("it is not a regular file")]
     NotRegular,
-    /// It is too short or too long.
-    #[error("it has {bytes} bytes, but must have between {KEY_BYTES_MIN} and {KEY_BYTES_MAX}")]
+    /// It is too short.
+    #[error("it has {bytes} bytes, but must have at least {KEY_BYTES_MIN}")]
     Size {
         /// Size of the file in bytes.
         bytes: u64,
     },
-    /// All users can read or change it, so it gives no protection.
-    #[error(
-        "all users can read or change it (mode {mode:04o}); run chmod 0400 on it, and create a \
-         new key if it was disclosed"
-    )]
-    Exposed {
-        /// Permission bits of the file.
-        mode: u32,
-    },
-    /// Its owner is neither root nor the user that runs the daemon.
-    #[error(
-        "it belongs to user {uid}, but must belong to root or to the user that runs this process"
-    )]
-    ForeignOwner {
-        /// User id of the owner.
-        uid: u32,
-    },
 }
 
-/// A key, and whether its file is accessible to a group.
+/// A key, and who else can get it from its file.
 #[derive(Debug)]
 pub struct KeyFile {
     /// The shared key.
     pub key: ClusterKey,
-    /// The permission bits, if the group of the file can read or change it.
-    pub group_mode: Option<u32>,
+    /// `None` if the file is private.
+    pub exposure: Option<KeyExposure>,
+}
+
+/// Who can read or change a key file, apart from root and the user of this process.
+///
+/// This is only a warning. Other programs write such files for corosync, and a node that refuses to
+/// start does not make its key secret again.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+pub enum KeyExposure {
+    /// All users can. The value is the mode of the file.
+    #[error(
+        "is accessible to all users (mode {0:04o}); run chmod 0400 on it, and `corosyncctl key \
+         rotate` if it was disclosed"
+    )]
+    AllUsers(u32),
+    /// Its owner can. The value is the user id.
+    #[error("belongs to user {0}; run chown root on it")]
+    Owner(u32),
+    /// Its group can. The value is the mode of the file.
+    #[error("is accessible to its group (mode {0:04o})")]
+    Group(u32),
+}
+
+impl KeyExposure {
+    /// The widest exposure of a file with these permission bits and this owner.
+    pub fn of(mode: u32, uid: u32) -> Option<Self> {
+        if mode & 0o007 != 0 {
+            Some(Self::AllUsers(mode))
+        } else if uid != 0 && uid != rustix::process::geteuid().as_raw() {
+            Some(Self::Owner(uid))
+        } else if mode & 0o070 != 0 {
+            Some(Self::Group(mode))
+        } else {
+            None
+        }
+    }
 }
 
 /// Reads a key file. The buffer is zeroized when the key is dropped. The key is never printed.
@@ -79,19 +95,10 @@ pub struct KeyFile {
 pub fn read(path: &Path) -> Result<KeyFile, KeyFileError> {
     let mut file = open_regular(path)?.ok_or(KeyFileError::NotRegular)?;
     let metadata = file.metadata()?;
-    let mode = metadata.mode() & 0o7777;
-    if mode & 0o007 != 0 {
-        return Err(KeyFileError::Exposed { mode });
-    }
-    let uid = metadata.uid();
-    // Only root can have put a file at the service's path, usually as a copy that has kept its owner.
-    if uid != 0 && uid != rustix::process::geteuid().as_raw() && path != Path::new(SERVICE_KEY) {
-        return Err(KeyFileError::ForeignOwner { uid });
-    }
     let key = read_key(&mut file)?;
     Ok(KeyFile {
         key: ClusterKey(key),
-        group_mode: (mode & 0o070 != 0).then_some(mode),
+        exposure: KeyExposure::of(metadata.mode() & 0o7777, metadata.uid()),
     })
 }
 
@@ -110,7 +117,7 @@ pub(crate) fn open_regular(path: &Path) -> io::Result<Option<File>> {
 fn read_key(file: &mut File) -> Result<Zeroizing<Vec<u8>>, KeyFileError> {
     // One allocation of the maximum size: a growing buffer would leave copies of the key in freed
     // memory.
-    let mut key = Zeroizing::new(vec![0; KEY_BYTES_MAX + 1]);
+    let mut key = Zeroizing::new(vec![0; KEY_BYTES_MAX]);
     let mut len = 0;
     while let Some(free) = key.get_mut(len..).filter(|free| !free.is_empty()) {
         match file.read(free) {
@@ -120,9 +127,8 @@ fn read_key(file: &mut File) -> Result<Zeroizing<Vec<u8>>, KeyFileError> {
             Err(error) => return Err(error.into()),
         }
     }
-    if !(KEY_BYTES_MIN..=KEY_BYTES_MAX).contains(&len) {
-        let bytes = file.metadata().map_or(0, |metadata| metadata.len());
-        return Err(KeyFileError::Size { bytes });
+    if len < KEY_BYTES_MIN {
+        return Err(KeyFileError::Size { bytes: len as u64 });
     }
     key.truncate(len);
     Ok(key)
@@ -198,23 +204,23 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let file = read(&key_file(&directory, 256, 0o400)).expect("a good key");
         assert_eq!(*file.key.0, vec![7; 256]);
-        assert_eq!(file.group_mode, None);
+        assert_eq!(file.exposure, None);
         assert_eq!(
             format!("{file:?}"),
-            "KeyFile { key: ClusterKey(..), group_mode: None }"
+            "KeyFile { key: ClusterKey(..), exposure: None }"
         );
     }
 
     #[test]
-    fn sizes_outside_the_limits_are_refused() {
+    fn only_a_short_key_is_refused() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         for (bytes, good) in [
             (0, false),
             (31, false),
             (32, true),
             (4096, true),
-            (4097, false),
-            (100_000, false),
+            (4097, true),
+            (100_000, true),
         ] {
             let result = read(&key_file(&directory, bytes, 0o600));
             assert_eq!(result.is_ok(), good, "{bytes} bytes: {result:?}");
@@ -230,15 +236,19 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_all_users_can_read_is_refused_and_one_for_its_group_is_noted() {
+    fn a_key_that_others_can_read_is_used_and_reported() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let exposed = read(&key_file(&directory, 64, 0o604));
-        assert!(
-            matches!(exposed, Err(KeyFileError::Exposed { mode: 0o604 })),
-            "{exposed:?}"
+        let exposure = |mode| {
+            read(&key_file(&directory, 64, mode))
+                .expect("usable")
+                .exposure
+        };
+        assert_eq!(exposure(0o644), Some(KeyExposure::AllUsers(0o644)));
+        assert_eq!(exposure(0o640), Some(KeyExposure::Group(0o640)));
+        assert_eq!(
+            KeyExposure::of(0o600, 43_210),
+            Some(KeyExposure::Owner(43_210))
         );
-        let shared = read(&key_file(&directory, 64, 0o640)).expect("usable");
-        assert_eq!(shared.group_mode, Some(0o640));
     }
 
     #[test]

@@ -25,7 +25,7 @@ use zeroize::Zeroizing;
 use crate::{
     Config, Diagnostics, ExecutiveConfig,
     host_lookup::Host,
-    keyfile::{KeyFile, KeyFileError},
+    keyfile::{KeyExposure, KeyFile, KeyFileError},
     parse_on,
 };
 
@@ -85,14 +85,14 @@ impl Host for FakeHost {
                 .ok_or(io::Error::from(io::ErrorKind::NotFound))?;
             return Ok(KeyFile {
                 key: ClusterKey(Zeroizing::new(secret.to_vec())),
-                group_mode: None,
+                exposure: None,
             });
         }
         let mode = self.key.map_err(io::Error::from)?;
         let key = ClusterKey(Zeroizing::new(vec![1; 256]));
         Ok(KeyFile {
             key,
-            group_mode: (mode & 0o070 != 0).then_some(mode),
+            exposure: KeyExposure::of(mode, 0),
         })
     }
 }

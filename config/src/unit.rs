@@ -4,7 +4,7 @@
 
 use std::{fs, os::unix::fs::MetadataExt as _, path::Path};
 
-use crate::{keyfile::SERVICE_KEY, parser::file::read_text, settings::Config};
+use crate::{parser::file::read_text, settings::Config};
 
 /// The package's unit, followed by the administrator's drop-in files.
 #[derive(Debug)]
@@ -14,6 +14,11 @@ pub struct UnitFile {
 
 const PACKAGED: &str = "/usr/share/corosync-rs/corosync.service";
 const DROP_INS: &str = "/etc/systemd/system/corosync.service.d";
+const CONFIG_DIRECTORY: &str = "/etc/corosync";
+/// `ProtectHome=`. Not even a bind mount makes a file in them visible.
+const HOME_DIRECTORIES: [&str; 2] = ["/home", "/root"];
+/// `TemporaryFileSystem=` and `PrivateTmp=`.
+const EMPTY_DIRECTORIES: [&str; 3] = ["/run", "/tmp", "/var"];
 /// `StateDirectory=` and `LogsDirectory=`.
 const OWN_DIRECTORIES: [&str; 2] = ["/var/lib/corosync", "/var/log/corosync"];
 
@@ -61,36 +66,79 @@ impl UnitFile {
                 ));
             }
         }
-        warnings.extend(foreign_key());
+        if let Ok(key) = config.key_file.canonicalize()
+            && self.hides(&key)
+        {
+            warnings.push(format!(
+                "corosync.service cannot see the key file {}: put the file itself into \
+                 {CONFIG_DIRECTORY}, and name it in totem.keyfile",
+                key.display()
+            ));
+        }
         warnings
     }
 
     fn can_write(&self, directory: &Path) -> bool {
-        let settings = self.settings(&["BindPaths", "ReadWritePaths"]);
-        let added = settings.flat_map(|(_, paths)| paths.split_whitespace());
-        // A path is `[-]SOURCE[:DESTINATION[:OPTIONS]]`.
-        let mut writable = added
-            .map(|path| {
-                path.split(':')
-                    .nth(1)
-                    .unwrap_or(path)
-                    .trim_start_matches('-')
-            })
-            .chain(OWN_DIRECTORIES);
-        writable.any(|path| directory.starts_with(path))
+        OWN_DIRECTORIES.iter().any(|own| directory.starts_with(own))
+            || self.covers(&["BindPaths", "ReadWritePaths"], directory)
+    }
+
+    fn hides(&self, file: &Path) -> bool {
+        let is_in = |directories: &[&str]| directories.iter().any(|it| file.starts_with(it));
+        let is_bound = self.can_write(file) || self.covers(&["BindReadOnlyPaths"], file);
+        is_in(&HOME_DIRECTORIES)
+            || self.covers(&["InaccessiblePaths"], file)
+            || is_in(&EMPTY_DIRECTORIES) && !is_bound
+    }
+
+    /// Whether one of these settings names the path, or a directory above it.
+    fn covers(&self, names: &[&str], path: &Path) -> bool {
+        let settings = self.settings(names);
+        let mut entries = settings.flat_map(|(_, entries)| entries.split_whitespace());
+        // An entry is `[-]SOURCE[:DESTINATION[:OPTIONS]]`.
+        entries.any(|entry| {
+            let inside = entry.split(':').nth(1).unwrap_or(entry);
+            path.starts_with(inside.trim_start_matches('-'))
+        })
     }
 }
 
-/// What to do if the service's key file is not root's. Without capabilities, root cannot read it then.
-pub fn foreign_key() -> Option<String> {
-    let uid = fs::metadata(SERVICE_KEY).ok()?.uid();
-    (uid != 0)
-        .then(|| format!("the cluster key belongs to user {uid}: run chown root {SERVICE_KEY}"))
+/// Whether the unit will give a file to root before its next start. Until then, a process with the
+/// daemon's rights cannot read that file.
+pub fn has_foreign_files() -> bool {
+    let is_foreign = |path: &Path| path.symlink_metadata().is_ok_and(|file| file.uid() != 0);
+    [CONFIG_DIRECTORY, "/etc/corosync/uidgid.d"]
+        .into_iter()
+        .any(|directory| {
+            let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+            let mut files = entries
+                .map(|entry| entry.path())
+                .filter(|path| path.is_file());
+            is_foreign(Path::new(directory)) || files.any(|path| is_foreign(&path))
+        })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_key_is_hidden_where_the_unit_keeps_the_daemon_out() {
+        let packaged = include_str!("../../packaging/corosync.service");
+        let text = format!("{packaged}BindReadOnlyPaths=/var/keys\n");
+        let unit = UnitFile { text };
+        for path in ["/root/key", "/var/lib/key", "/etc/ssl/private/key"] {
+            assert!(unit.hides(Path::new(path)), "{path}");
+        }
+        for path in [
+            "/etc/corosync/key",
+            "/srv/key",
+            "/var/keys/key",
+            "/var/lib/corosync/key",
+        ] {
+            assert!(!unit.hides(Path::new(path)), "{path}");
+        }
+    }
 
     #[test]
     fn only_the_directories_of_the_unit_and_its_drop_ins_are_writable() {

@@ -189,8 +189,8 @@ pub(super) static TOTEM: Section = Section {
             .ours()
             .never_reloads(STOP_ALL),
         /// The file with the shared key of the cluster. It must be the same on all nodes.
-        /// corosync-keygen(8) creates it. It must have 32 to 4096 bytes and must not be accessible
-        /// to all users.
+        /// corosync-keygen(8) creates it. It must have at least 32 bytes, and only the first 4096
+        /// are used. If other users can read it, the daemon warns.
         path("keyfile")
             .or("\"/etc/corosync/authkey\"")
             .reloads()

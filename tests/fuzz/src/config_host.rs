@@ -56,7 +56,7 @@ impl Host for Nowhere {
     fn key(&self, _path: &Path) -> Result<KeyFile, KeyFileError> {
         Ok(KeyFile {
             key: ClusterKey(Zeroizing::new(vec![1; 32])),
-            group_mode: None,
+            exposure: None,
         })
     }
 }

@@ -24,16 +24,13 @@ pub fn run(data: &[u8]) {
         file.as_raw_fd()
     ))) {
         Ok(key) => {
-            assert_eq!(*key.key.0, content);
-            assert!((KEY_BYTES_MIN..=KEY_BYTES_MAX).contains(&content.len()) && mode & 0o007 == 0);
-            assert_eq!(key.group_mode, (mode & 0o070 != 0).then_some(mode));
+            assert_eq!(*key.key.0, content[..content.len().min(KEY_BYTES_MAX)]);
+            assert!(content.len() >= KEY_BYTES_MIN);
+            assert_eq!(key.exposure.is_some(), mode & 0o077 != 0);
         }
         Err(KeyFileError::Size { bytes }) => {
             assert_eq!(usize::try_from(bytes), Ok(content.len()));
-            assert!(!(KEY_BYTES_MIN..=KEY_BYTES_MAX).contains(&content.len()));
-        }
-        Err(KeyFileError::Exposed { mode: exposed }) => {
-            assert!(exposed == mode && mode & 0o007 != 0)
+            assert!(content.len() < KEY_BYTES_MIN);
         }
         // The owner has no read permission. For root, the file is readable nevertheless.
         Err(KeyFileError::Io(_)) => assert_eq!(mode & 0o400, 0),

@@ -22,6 +22,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [Machines(&[])] the_unit_keeps_a_compromised_daemon_from_running_commands_as_root,
         [Machines(&[])] root_is_not_misled_by_files_that_the_daemon_can_write,
         [Machines(&[])] a_key_that_was_copied_by_another_user_does_not_stop_the_start,
+        [Machines(&[])] keys_that_corosync_accepts_do_not_stop_a_takeover,
         [Machines(&[])] without_pacemaker_only_a_restored_snapshot_starts_the_daemon_again,
         [Machines(&[])] commands_take_care_of_proxmox,
         [Machines(&["crmsh"])] a_report_of_crmsh_has_the_history_and_the_findings,
@@ -389,6 +390,37 @@ fn a_key_that_was_copied_by_another_user_does_not_stop_the_start() {
     assert!(report.contains("belongs to user 1000"), "{report}");
     machine.start_daemon();
     assert_eq!(machine.run("stat --format %u /etc/corosync/authkey"), "0");
+}
+
+/// Debian's corosync starts first in each case, which shows that it accepts the key.
+fn keys_that_corosync_accepts_do_not_stop_a_takeover() {
+    let machine = Machine::boot(&[]);
+    machine.run("dpkg --install /opt/ours.deb && cp -a /etc/corosync /root/good");
+    let start_corosync_after = |change: &str| {
+        machine.run(&format!(
+            "systemctl stop corosync && systemctl reset-failed && corosync-select corosync &&
+             rm -r /etc/corosync && cp -a /root/good /etc/corosync && cd /etc/corosync && {change}"
+        ));
+        machine.start_daemon();
+    };
+    for change in [
+        "chmod 666 authkey",
+        "chown -R 1000:1000 . && chmod -R go= .",
+        "head -c 10000 /dev/urandom >authkey",
+        "mv authkey /opt/key && chmod 644 /opt/key && ln -s /opt/key authkey",
+    ] {
+        start_corosync_after(change);
+        machine.run("corosyncctl takeover && corosyncctl reload");
+        let exposed = "find /etc/corosync/authkey* -type f -perm /o=r";
+        assert_eq!(machine.run(exposed), "", "{change}");
+    }
+
+    start_corosync_after("mv authkey /root/key && ln -s /root/key authkey");
+    let report = machine.run("corosync-rs -t && ! corosyncctl takeover && corosync-quorumtool -s");
+    assert!(
+        report.contains("cannot see the key file /root/key"),
+        "{report}"
+    );
 }
 
 /// A stand-in for the daemon exits once with the given status.

@@ -192,9 +192,6 @@ impl Checks {
         if let Ok(key) = fs::read(KEY) {
             self.shared(KEY, key);
         }
-        // The unit would repair this, but a check may not, and then could not test the configuration.
-        self.findings
-            .extend(config::unit::foreign_key().map(Finding::Fault));
         if !Path::new(TOML).exists() {
             if !Path::new(CONF).exists() {
                 self.fault("the unit needs a configuration in /etc/corosync");
@@ -277,7 +274,12 @@ impl Checks {
         let Some(unit) = UnitFile::of_this_machine() else {
             return self.fault("the unit of corosync-rs is missing: reinstall its package");
         };
-        let confinement = confinement(&unit);
+        let mut confinement = confinement(&unit);
+        // The unit will repair the owners, but a check may not change anything.
+        if self.target == Implementation::CorosyncRs && config::unit::has_foreign_files() {
+            confinement.retain(|setting| !setting.starts_with("CapabilityBoundingSet="));
+            confinement.push("CapabilityBoundingSet=CAP_DAC_READ_SEARCH".to_owned());
+        }
         // systemd turns `$$` into `$`.
         let script = format!("{} -t $$COROSYNC_OPTIONS 2>&1; echo $$?", daemon.trim());
         let mut words = vec!["systemd-run", "--quiet", "--wait", "--pipe", "--collect"];
