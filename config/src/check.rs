@@ -31,7 +31,7 @@ use crate::{
     cmap_entries,
     diagnostic::{Location, Report, quoted},
     host_lookup::Host,
-    keyfile::KeyFileError,
+    keyfile::{KEY_BYTES_MIN, KeyFileError},
     parser::{
         document::Document,
         scalar::{Account, absolute},
@@ -425,14 +425,23 @@ fn with_key(
     let location = keyfile.location().unwrap_or(&totem.location);
     let path = absolute(directory, &keyfile.value);
     let name = quoted(&path.to_string_lossy());
+    let inline = totem.text("key");
     match host.key(&path) {
         Ok(file) => {
+            // The file wins, because a key rotation writes only the file.
+            inline.warn(
+                report,
+                format!("totem.key is ignored, because {name} exists; remove it"),
+            );
             if let Some(exposure) = file.exposure {
                 report.warning(location, format!("the key file {name} {exposure}"));
             }
             Some(protect(file.key))
         }
         Err(KeyFileError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
+            if inline.is_given() {
+                return inline_key(&inline, report).map(protect);
+            }
             // A first test on a single machine works without a key.
             if is_local && !PROTECTION.iter().any(|key| totem.has(key)) {
                 report.warning(
@@ -466,6 +475,21 @@ fn with_key(
             None
         }
     }
+}
+
+/// The key that `totem.key` contains. `None` after an error was reported.
+fn inline_key(inline: &Setting<String>, report: &mut Report) -> Option<ClusterKey> {
+    if inline.value.len() < KEY_BYTES_MIN {
+        let message = format!("totem.key must have at least {KEY_BYTES_MIN} bytes");
+        report.error(inline.location()?, message);
+        return None;
+    }
+    inline.warn(
+        report,
+        "whoever can read this file knows the cluster key: run `corosyncctl key rotate`, which \
+         writes a key file, and then remove totem.key",
+    );
+    Some(ClusterKey(inline.value.clone().into_bytes().into()))
 }
 
 /// The maximum default for `hold`, regardless of cluster size. The links ping all nodes if the

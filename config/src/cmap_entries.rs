@@ -203,5 +203,6 @@ fn typed(key: &Key, value: &Value) -> Option<TypedValue> {
         MapType::U64 => TypedValue::U64(text.parse().ok()?),
         MapType::I32 => TypedValue::I32(text.parse().ok()?),
         MapType::Text | MapType::OnOff => TypedValue::String(text),
+        MapType::Hidden => return None,
     })
 }

@@ -230,7 +230,7 @@ fn changed(key: &Key, renamed: bool, path: &str, before: &str) -> Option<Fate> {
 fn reason(support: Support) -> Option<&'static str> {
     match support {
         Support::Now | Support::Foreign(_) => None,
-        Support::Moot(reason) | Support::Missing(reason) | Support::Refused(reason) => Some(reason),
+        Support::Moot(reason) | Support::Missing(reason) => Some(reason),
     }
 }
 

@@ -123,14 +123,6 @@ pub(super) const fn foreign(name: &'static str, reader: &'static str) -> Key {
     }
 }
 
-/// A corosync key that this daemon rejects.
-pub(super) const fn refused(name: &'static str, reason: &'static str) -> Key {
-    Key {
-        support: Support::Refused(reason),
-        ..key(name, Kind::Any)
-    }
-}
-
 /// A section without effect. Its content is not checked.
 pub(super) const fn moot(path: &'static str, support: Support) -> Section {
     Section {

@@ -379,6 +379,8 @@ pub enum MapType {
     Text,
     /// A string; a boolean becomes `on` or `off`.
     OnOff,
+    /// It is a secret, and has no entry.
+    Hidden,
 }
 
 /// Unit of an integer key.
@@ -440,6 +442,4 @@ pub enum Support {
     Moot(&'static str),
     /// corosync has it; this daemon lacks the feature, as the reason explains. Reported as a warning.
     Missing(&'static str),
-    /// corosync has it; this daemon rejects it, for this reason. Reported as an error.
-    Refused(&'static str),
 }

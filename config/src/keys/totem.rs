@@ -8,7 +8,7 @@ use protocol::links::{LinkId, LinkSettings};
 use super::{
     build::{
         OLD, boolean, choice, dscp, foreign, integer, millis, milliseconds, moot, no_effect, path,
-        refused, rows, text,
+        rows, text,
     },
     in_use::{ToValue, field},
     row::{MapType, STOP_ALL, Section, Support, Unit},
@@ -195,6 +195,12 @@ pub(super) static TOTEM: Section = Section {
             .or("\"/etc/corosync/authkey\"")
             .reloads()
             .in_use(cluster_key),
+        /// The shared key itself, with at least 32 bytes. It is used only while there is no key
+        /// file, and causes a warning, because other users can usually read the configuration.
+        text("key", LinkSettings::KEY_BYTES_MAX)
+            .map(MapType::Hidden)
+            .absent("the key is in the key file", "\"...\"")
+            .reloads(),
         /// The UDP port of link 0. Link n uses this port plus n, unless its [[totem.interface]]
         /// section sets another one.
         integer("mcastport", 1, 65_535, Unit::None)
@@ -277,11 +283,6 @@ pub(super) static TOTEM: Section = Section {
             "the cryptographic library cannot be selected"
         )
         .local(),
-        refused(
-            "key",
-            "all users can read the key here; write it into a file with mode 0400 and name that \
-             file in keyfile",
-        ),
         no_effect(
             "token_warning",
             "the warning is always on, at half of the token timeout"

@@ -272,9 +272,6 @@ impl Reader<'_> {
             Support::Missing(reason) => {
                 report.warning(at, format!("{name} has no effect here: {reason}"));
             }
-            Support::Refused(reason) => {
-                report.error(at, format!("{name} is not allowed: {reason}"));
-            }
         }
     }
 
@@ -294,9 +291,6 @@ impl Reader<'_> {
     fn entry(&mut self, key: &'static Key, section: &Section, item: &Item<'_>) -> Option<Entry> {
         let name = format!("`{}`", keys::full_name(section.path, key.name));
         self.unsupported(&name, key.support, &item.location);
-        if let Support::Refused(_) = key.support {
-            return Some(Entry::Invalid);
-        }
         let (scalar, location) = match &item.content {
             Content::Scalar(scalar, location) | Content::List(scalar, location, _) => {
                 (*scalar, location.clone())

@@ -275,13 +275,6 @@ fn what_corosync_has_and_this_daemon_has_not_is_never_ignored_in_silence() {
              supported; systemd can monitor the daemon (WatchdogSec= in the unit file)",
         ]
     );
-    assert_eq!(
-        problems("[totem]\nkey = \"secret\"\n"),
-        [
-            "c:10:1: `totem.key` is not allowed: all users can read the key here; write it into a file with mode \
-             0400 and name that file in keyfile"
-        ]
-    );
 }
 
 #[test]

@@ -335,7 +335,7 @@ const FILES: &[(&str, &str, Outcome)] = &[
     (
         "the key is in the file that all users can read",
         "totem { version: 2; key: correcthorsebatterystaple }; @2",
-        Refused(&["all users can read the key here"]),
+        Starts(&["totem.key is ignored"]),
     ),
 ];
 
@@ -473,5 +473,29 @@ fn the_file_of_a_new_installation_starts_without_a_key() {
         &elsewhere,
         &text(&real),
         &Refused(&["any machine in the network could join"]),
+    );
+}
+
+#[test]
+fn a_key_in_the_configuration_is_used_without_a_key_file_and_stays_out_of_cmap() {
+    let host = FakeHost {
+        key: Err(io::ErrorKind::NotFound),
+        ..FakeHost::default()
+    };
+    let key = "k".repeat(128);
+    let text = text(&format!("totem {{ version: 2; key: {key} }}; @2"));
+    check("a key", &host, &text, &Starts(&["knows the cluster key"]));
+    let config = parse_on(&host, &text, "corosync.conf", Path::new("/nonexistent")).unwrap();
+    assert_eq!(
+        *config.executive.links.protection.key().unwrap().0,
+        key.as_bytes()
+    );
+    assert!(config.cmap_entries().all(|(name, _)| name != "totem.key"));
+    let short = text.replace(&key, "short");
+    check(
+        "a short key",
+        &host,
+        &short,
+        &Refused(&["at least 32 bytes"]),
     );
 }

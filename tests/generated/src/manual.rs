@@ -194,12 +194,6 @@ impl Page {
             Support::Missing(reason) => Some(reason),
             _ => None,
         });
-        self.raw(".PP");
-        self.text("The following names are errors, like all unknown names:");
-        self.names(|support| match support {
-            Support::Refused(reason) => Some(reason),
-            _ => None,
-        });
     }
 
     fn names(&mut self, reason: impl Fn(Support) -> Option<&'static str>) {

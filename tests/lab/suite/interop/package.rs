@@ -415,6 +415,12 @@ fn keys_that_corosync_accepts_do_not_stop_a_takeover() {
         assert_eq!(machine.run(exposed), "", "{change}");
     }
 
+    start_corosync_after(
+        r#"rm authkey && sed -i "s/^totem {/&\nkey: $(printf %0128d 7)/" corosync.conf"#,
+    );
+    machine.run("corosyncctl takeover && ! corosyncctl config get totem.key");
+    machine.run("corosyncctl key rotate && corosync -t 2>&1 | grep 'totem.key is ignored'");
+
     start_corosync_after("mv authkey /root/key && ln -s /root/key authkey");
     let report = machine.run("corosync-rs -t && ! corosyncctl takeover && corosync-quorumtool -s");
     assert!(
