@@ -104,7 +104,7 @@ fn the_package_works_without_corosync_and_stays_selected_when_that_is_installed(
     machine.run("! systemctl start pacemaker && systemctl reset-failed");
     // As on a Proxmox host that is in no cluster.
     assert_eq!(
-        machine.run("mkdir /etc/pve; systemctl start corosync; rmdir /etc/pve; systemctl is-active corosync || true"),
+        machine.run("touch /usr/bin/pmxcfs; systemctl start corosync; rm /usr/bin/pmxcfs; systemctl is-active corosync || true"),
         "inactive"
     );
     machine.run(
