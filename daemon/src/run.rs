@@ -133,7 +133,9 @@ fn load(file: &Path, launch: &mut Launch) -> Result<Config, Diagnostics> {
                     tell(format_args!(
                         "{diagnostics}\ncorosync: waiting for DNS or for an address of this machine"
                     ));
-                    Manager::from_env().status("waiting for DNS or for an address of this machine");
+                    let manager = Manager::from_env();
+                    manager.status("waiting for DNS or for an address of this machine");
+                    manager.waits_for_address();
                     told = Some(Instant::now());
                 }
                 // An init script must not wait for services that may start after it.

@@ -97,6 +97,14 @@ impl Manager {
         });
     }
 
+    /// The node has to wait for its address, perhaps for ever. If the unit asks for it, this ends
+    /// the start, so that the units after it do not wait, too.
+    pub(crate) fn waits_for_address(&self) {
+        if std::env::var_os("COROSYNC_READY_WITHOUT_ADDRESS").is_some_and(|value| value == "yes") {
+            self.ready();
+        }
+    }
+
     /// Sets the line that `systemctl status` shows.
     pub(crate) fn status(&self, line: &str) {
         self.tell(&format!("STATUS={}", line.replace(char::is_control, " ")));

@@ -122,6 +122,7 @@ impl Startup {
                 return;
             } else {
                 executor.node.wait_for(now, &sockets.awaited());
+                executor.service.manager.waits_for_address();
             }
         }
         for event in sockets.report(now) {
