@@ -15,6 +15,7 @@ use crate::{
         ArbiterLoss, DeviceLoss, PeerLoss, PreviousRun, QuorumReason, RejectCause, RingEnd,
         SocketFault, StopCause, WaitEnd, Workaround,
     },
+    host::HungClient,
     network::LocalLink,
     time::as_milliseconds,
 };
@@ -310,6 +311,8 @@ events! {
         /// The rule that it broke.
         rule: String,
     },
+    /// A client has stopped reading the messages of its group. It stays connected.
+    ClientHung "client_hung" (HungClient),
     /// The system clock was stepped. The ring does not depend on it.
     ClockSet "clock_set" {
         /// The step in milliseconds; negative if the clock was set back.
@@ -550,7 +553,7 @@ impl NodeEvent {
             Self::Damped { .. } => "flapping",
             Self::PauseExpected { .. } => "announced",
             Self::Slow { .. } => "slow_machine",
-            Self::ClientCutOff { .. } => "program",
+            Self::ClientCutOff { .. } | Self::ClientHung(_) => "program",
             Self::ClockSet { .. } => "clock",
             Self::InvitationReused { .. } => "invitation",
             Self::DiskFailed { .. } | Self::EventsMissing { .. } => "disk",

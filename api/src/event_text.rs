@@ -198,6 +198,7 @@ fn sentence(event: &NodeEvent) -> String {
         ClientCutOff {
             program, pid, rule, ..
         } => format!("client \"{program}\" (process {pid}) was disconnected: {rule}"),
+        ClientHung(client) => client.to_string(),
         ClockSet { by_ms } => {
             let way = if *by_ms < 0 { "back" } else { "forward" };
             let tenths = by_ms.unsigned_abs() / 100;

@@ -1,6 +1,6 @@
 //! What only the daemon knows of a node: its machine, its process and its files.
 
-use std::{collections::BTreeMap, net::SocketAddr};
+use std::{collections::BTreeMap, fmt, net::SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +27,9 @@ pub struct Host {
     pub network: Vec<LocalLink>,
     /// Its clients. A node does not tell them to other nodes.
     pub clients: Vec<LocalClient>,
+    /// The processes that do not read the messages of their groups. Other nodes are told these,
+    /// because their own clients may be waiting for them.
+    pub hung_clients: Vec<HungClient>,
     /// Connections of clients that have ended.
     pub clients_closed: u64,
     /// Clients that were disconnected because they broke a rule.
@@ -86,6 +89,36 @@ pub struct LocalClient {
     pub unread_events: u32,
     /// Flow control limits what it may send.
     pub is_held: bool,
+}
+
+/// A process that has unread messages of a cpg or evs group, and has read none for at least 5 s.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default)]
+pub struct HungClient {
+    /// Its name, escaped.
+    pub program: String,
+    /// Its process id.
+    pub pid: u32,
+    /// Its user id.
+    pub uid: u32,
+    /// For how long it has read nothing, in whole seconds. Stalls of the ring do not count.
+    pub unread_ms: u64,
+}
+
+impl HungClient {
+    /// A node lists at most this many, those with the lowest user ids.
+    pub const LISTED_MAX: usize = 8;
+}
+
+impl fmt::Display for HungClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { program, pid, .. } = self;
+        let seconds = self.unread_ms / 1_000;
+        write!(
+            f,
+            "client \"{program}\" (process {pid}) has not read its messages for {seconds} s"
+        )
+    }
 }
 
 /// The configuration that a daemon runs with.

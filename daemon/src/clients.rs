@@ -1,8 +1,14 @@
 //! The IPC server: passes clients' requests to the node, and the node's replies and events to
 //! clients.
 
-use std::time::{Duration, Instant};
+mod hang_watch;
 
+use std::{
+    cmp::Reverse,
+    time::{Duration, Instant},
+};
+
+use api::{HungClient, milliseconds};
 use config::{IpcSettings, IpcTransport};
 use ipc::{
     message::{ClientId, Event, Reply, Service},
@@ -16,6 +22,7 @@ use services::{
 };
 use tracing::warn;
 
+use self::hang_watch::HangWatch;
 use crate::net::Pending;
 
 /// The IPC server as the driver's loop uses it.
@@ -25,6 +32,9 @@ pub(crate) struct Clients {
     /// Replies or events were queued since the last [`flush`](Self::flush).
     unflushed: bool,
     turn: Turn,
+    hang_watch: HangWatch,
+    /// Events were sent since the last [`watch_readers`](Self::watch_readers).
+    has_notified: bool,
 }
 
 /// The cost of the requests in the current turn.
@@ -99,6 +109,8 @@ impl Clients {
             server,
             unflushed: false,
             turn: Turn::new(Instant::now()),
+            hang_watch: HangWatch::default(),
+            has_notified: false,
         })
     }
 
@@ -167,7 +179,55 @@ impl Clients {
     pub(crate) fn notify(&mut self, client: ClientId, event: &Event) {
         self.server.notify(client, event);
         self.unflushed = true;
+        self.has_notified = true;
         self.turn.events += 1;
+    }
+
+    /// When to call [`watch_readers`](Self::watch_readers) at the latest.
+    pub(crate) const fn poll_timeout(&self) -> Option<protocol::Instant> {
+        self.hang_watch.due()
+    }
+
+    /// Checks whether the clients read their messages, if that is due. Returns the processes that
+    /// have just been found hung.
+    pub(crate) fn watch_readers(
+        &mut self,
+        now: protocol::Instant,
+        node: &Executive,
+    ) -> Vec<HungClient> {
+        if std::mem::take(&mut self.has_notified) {
+            self.hang_watch.arm(now);
+        }
+        if self.hang_watch.due().is_none_or(|due| now < due) {
+            return Vec::new();
+        }
+        let known = self.hung();
+        let is_ring_stalled = !node.ring().is_operational() || node.ring().silent(now).is_some();
+        self.hang_watch
+            .sample(now, is_ring_stalled, self.server.read_positions());
+        let mut found = self.hung();
+        found.retain(|new| known.iter().all(|old| old.pid != new.pid));
+        found
+    }
+
+    /// The processes that do not read their messages, at most [`HungClient::LISTED_MAX`].
+    pub(crate) fn hung(&self) -> Vec<HungClient> {
+        let mut hung = Vec::new();
+        for (client, stuck_for) in self.hang_watch.hung() {
+            if let Some((Credentials { pid, uid, .. }, name)) = self.server.process(client) {
+                hung.push(HungClient {
+                    program: name.to_string(),
+                    pid,
+                    uid,
+                    unread_ms: milliseconds(stuck_for),
+                });
+            }
+        }
+        // By user id, so that other users cannot push root's programs out of the list.
+        hung.sort_by_key(|client| (client.uid, client.pid, Reverse(client.unread_ms)));
+        hung.dedup_by_key(|client| client.pid);
+        hung.truncate(HungClient::LISTED_MAX);
+        hung
     }
 
     /// Closes a connection after the client has had time to read its last reply. Events that were

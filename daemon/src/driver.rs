@@ -40,6 +40,7 @@ mod wakeup;
 
 use std::{os::fd::AsFd, sync::Arc, time::Duration};
 
+use api::NodeEvent;
 use protocol::Instant;
 use services::Executive;
 use tracing::{info, trace};
@@ -161,6 +162,7 @@ impl<'a> Driver<'a> {
             service.watchdog_due(),
             shutdown.deadline(),
             io.reload.poll_timeout(),
+            io.clients.poll_timeout(),
             self.intake.readiness.paused_until(),
             io.store.is_busy().then(|| now + DISK_CHECK_INTERVAL),
             self.startup.due(&io.network),
@@ -313,6 +315,10 @@ impl<'a> Driver<'a> {
         if self.executor.io.store.is_busy() {
             // The write may never complete: this reports a disk that does not respond.
             self.executor.publish_status();
+        }
+        let Executor { node, io, .. } = &mut self.executor;
+        for client in io.clients.watch_readers(now, node) {
+            io.observer.note_own(&NodeEvent::ClientHung(client));
         }
         self.executor.io.reload.handle_timeout(now);
         self.executor.service.handle_timeout(now);

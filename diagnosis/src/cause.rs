@@ -152,6 +152,8 @@ causes! {
     StillListed "still_listed" => Other
     /// Clients wait for locks that cannot be granted.
     LocksBlocked "locks_blocked" => Other
+    /// A client does not read the messages of its group.
+    ClientHung "client_hung" => Other
     /// A client was disconnected.
     ClientDropped "client_dropped" => Other
     /// A clock was stepped.

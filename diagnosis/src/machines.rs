@@ -54,6 +54,7 @@ fn momentary(row: Row<'_>) -> Option<Symptom<'_>> {
     Some(match row.what {
         NodeEvent::Slow { .. } => on(Cause::SlowMachine, row.node),
         NodeEvent::ClientCutOff { .. } => on(Cause::ClientDropped, row.node),
+        NodeEvent::ClientHung(_) => on(Cause::ClientHung, row.node),
         NodeEvent::InvitationReused { .. } => on(Cause::InvitationReused, row.node),
         NodeEvent::UnrequestedKeys { .. } => on(Cause::UnrequestedKeys, row.node),
         NodeEvent::QuorumForced { by, .. } => on(Cause::QuorumForced, by),

@@ -238,6 +238,13 @@ impl Server {
             .is_some_and(|connection| connection.channel.has_unread_events())
     }
 
+    /// The clients that have unread events from a group, each with the number of events that it has
+    /// read so far. A client can misreport its own number.
+    pub fn read_positions(&self) -> impl Iterator<Item = (ClientId, u64)> {
+        let connections = self.slots.values();
+        connections.filter_map(|connection| Some((connection.id, connection.read_position()?)))
+    }
+
     /// Whether so many events wait that a millisecond makes no difference to the client.
     pub fn is_far_behind(&self, client: ClientId) -> bool {
         self.slots

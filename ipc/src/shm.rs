@@ -28,8 +28,8 @@ pub(crate) use credentials::peer_credentials;
 use mapping::Area;
 use ring_buffer::Writer;
 use ring_layout::{
-    CONTROL_FILE_BYTES, CONTROL_FLOW, DATA_FILE_BYTES, FLOW_CONTROL, HEADER_FILE_BYTES, REF_COUNT,
-    REQUEST_HEADER_FILE_BYTES, WORD_COUNT,
+    CONTROL_FILE_BYTES, CONTROL_FLOW, CONTROL_UNREAD_EVENTS, DATA_FILE_BYTES, FLOW_CONTROL,
+    HEADER_FILE_BYTES, REF_COUNT, REQUEST_HEADER_FILE_BYTES, WORD_COUNT,
 };
 
 pub use credentials::Credentials;
@@ -112,7 +112,7 @@ impl RequestRing {
 }
 
 /// The control file of the socket transport. It holds the flow-control word.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Control(Area);
 
 impl Control {
@@ -123,6 +123,13 @@ impl Control {
 
     pub(crate) fn flow_control(&self) -> u32 {
         self.0.u32(CONTROL_FLOW).load(Ordering::Acquire)
+    }
+
+    /// Without this, the server would report the client as hung.
+    pub(crate) fn count_read_event(&self) {
+        self.0
+            .u32(CONTROL_UNREAD_EVENTS)
+            .fetch_sub(1, Ordering::Relaxed);
     }
 }
 

@@ -85,6 +85,7 @@ pub(crate) struct ReplySocket {
 #[derive(Debug)]
 pub(crate) struct EventSocket {
     socket: Arc<OwnedFd>,
+    control: Control,
     scratch: Scratch,
 }
 
@@ -107,11 +108,12 @@ impl ClientSockets {
             },
             requests: RequestSocket {
                 socket,
-                control,
+                control: control.clone(),
                 scratch: Scratch::default(),
             },
             events: EventSocket {
                 socket: events,
+                control,
                 scratch: Scratch::default(),
             },
         })
@@ -148,7 +150,11 @@ impl ReplySocket {
 impl EventSocket {
     /// The next event, if there is one.
     pub(crate) fn read(&mut self) -> Result<Option<Bytes>, Errno> {
-        take(self.socket.as_fd(), &mut self.scratch)
+        let event = take(self.socket.as_fd(), &mut self.scratch)?;
+        if event.is_some() {
+            self.control.count_read_event();
+        }
+        Ok(event)
     }
 
     /// The socket, which is readable when there are events.

@@ -35,6 +35,14 @@ groups:
           summary: "the arbiter {{ $labels.address }} does not answer {{ $labels.instance }}"
           action: "Run `systemctl status corosync-arbiter` on its machine, and check the network to it."
 
+      # No delay: on Proxmox VE, a hung pmxcfs can get all nodes reset within a minute.
+      - alert: CorosyncClientHung
+        expr: corosync_clients_hung > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "a program on {{ $labels.instance }} does not read its cluster messages"
+          action: "Run `corosyncctl doctor` on any node: it names the program and its process id."
+
       # The only warning before a node is evicted, and then fenced.
       - alert: CorosyncNearMiss
         expr: corosync_last_near_miss_ratio > 0 and increase(corosync_near_misses_total[15m]) > 0

@@ -334,6 +334,10 @@ fn clients(state: &NodeState, out: &mut Metrics) {
     out.gauge("client_unread_events")
         .help("Events that clients have not read yet.")
         .value(unread);
+    // Without names and process ids, because anybody on the network may read the metrics.
+    out.gauge("clients_hung")
+        .help("Processes that have not read the messages of their groups for 5 s.")
+        .value(state.host.hung_clients.len() as f64);
 }
 
 /// The nodes of the node list.

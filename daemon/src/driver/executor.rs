@@ -390,6 +390,7 @@ impl<'a> Executor<'a> {
         );
         io.observer.describe(&mut state);
         io.network.describe(now, &mut state);
+        state.host.hung_clients = io.clients.hung();
         state.host.log_error = io.log.error();
         state
     }

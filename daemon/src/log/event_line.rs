@@ -78,7 +78,7 @@ pub(crate) fn log_event_in(what: &NodeEvent, context: &EventContext) {
         Kind::Ring | Kind::SelectiveLoss | Kind::Stalled | Kind::DeliveryStalled => {
             log!("protocol::ring::event");
         }
-        Kind::ClientCutOff => log!("ipc::event"),
+        Kind::ClientCutOff | Kind::ClientHung => log!("ipc::event"),
         _ => log!("corosync::event"),
     }
 }

@@ -164,6 +164,12 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
             uid: 0,
             rule: "x".to_owned(),
         },
+        NodeEvent::ClientHung(api::HungClient {
+            program: "pmxcfs".to_owned(),
+            pid: 7,
+            uid: 0,
+            unread_ms: 5_000,
+        }),
         NodeEvent::ClockSet { by_ms: -5_000 },
         NodeEvent::Reloaded { by: node },
         NodeEvent::ReloadRefused {

@@ -24,6 +24,7 @@ pub(super) fn check(timeline: &Timeline<'_>, found: &mut Found) {
         process(timeline, state.node, &state.host, found);
         volatile(state, found);
         shared_interface(state, found);
+        hung_clients(state, found);
         if let Some(error) = &state.host.log_error {
             let fix = "create the directory or correct its permissions; then: corosync-cfgtool -L";
             found
@@ -83,6 +84,18 @@ fn disk(node: u32, host: &Host, found: &mut Found) {
         let text = format!("slow disk: it took {write_ms} ms to write a small file in {directory}");
         let fix = "iostat -x 1 3; move the state directory to a faster disk";
         add(Warning, Cause::StateDirSlow, text, fix);
+    }
+}
+
+fn hung_clients(state: &NodeState, found: &mut Found) {
+    for client in &state.host.hung_clients {
+        let check = format!(
+            "ps -o pid,stat,wchan,cmd {}; other members of its group may be waiting for it",
+            client.pid
+        );
+        found
+            .add(Warning, Cause::ClientHung, [state.node], client.to_string())
+            .remedy_there(Investigate, check);
     }
 }
 

@@ -23,6 +23,7 @@ use crate::{
         ClientId, ClientStats, CsError, Encode, Event, Incoming, MESSAGE_BYTES_MAX, ProcessName,
         Reply, Request, Service, Sink,
         cpg::{self, ZeroCopy},
+        evs,
     },
     socket::server::Read,
 };
@@ -53,6 +54,8 @@ pub(super) struct Connection {
     flow_control_own: u32,
     backpressure: Backpressure,
     figures: ClientStats,
+    /// The number of events up to and including the last one from a group.
+    last_group_event: u64,
 }
 
 /// Whether the server reads a client's requests. The client is in the server's list of turns in the
@@ -240,6 +243,7 @@ impl Connection {
             flow_control_own: 0,
             backpressure: Backpressure::FlowControl,
             figures,
+            last_group_event: 0,
         }
     }
 
@@ -339,6 +343,17 @@ impl Connection {
     /// Whether so many events wait that a millisecond makes no difference to the client.
     pub(super) fn is_far_behind(&self) -> bool {
         self.queue.len() > FAR_BEHIND_EVENTS
+    }
+
+    /// How many events the client has read. `None` if no event from a group waits for it.
+    pub(super) fn read_position(&self) -> Option<u64> {
+        // This comes first, so that the memory of a client without a group is not touched.
+        if self.last_group_event == 0 || self.state != State::Open {
+            return None;
+        }
+        let unread = self.queue.len() as u64 + u64::from(self.channel.unread_events());
+        let read = self.figures.events.saturating_sub(unread);
+        (read < self.last_group_event).then_some(read)
     }
 
     /// Bytes of queued events.
@@ -492,6 +507,9 @@ impl Connection {
             return Err(GoneCause::EventTooBig { bytes });
         }
         self.figures.events += 1;
+        if is_from_group(event) {
+            self.last_group_event = self.figures.events;
+        }
         if self.queue.is_empty()
             && self.channel.write_event(event, &mut shared.memory)? == Sent::Done
         {
@@ -622,6 +640,16 @@ impl Connection {
             }
         }
         Doorbells::Rung
+    }
+}
+
+/// Whether other members of a group may be waiting for the client to read this event. A client that
+/// only asks questions gets changes of the ring, too, and need not read them.
+fn is_from_group(event: &Event) -> bool {
+    match event {
+        Event::Cpg(event) => !matches!(event, cpg::Event::TotemConfigurationChange { .. }),
+        Event::Evs(event) => matches!(event, evs::Event::Deliver { .. }),
+        _ => false,
     }
 }
 

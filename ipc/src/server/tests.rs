@@ -671,6 +671,37 @@ fn a_user_who_only_watches_has_one_small_queue_for_all_connections() {
 }
 
 #[test]
+fn the_read_position_moves_with_each_event_until_none_from_a_group_is_left() {
+    for transport in [Transport::SharedMemory, Transport::Socket] {
+        let running = Running::start(&format!("at{transport:?}"), transport, Limits::default());
+        let (mut client, id) = running.join();
+        running.with(move |server| {
+            let message = Event::Cpg(cpg::Event::Deliver {
+                group: GroupName::new(b"g").expect("short"),
+                nodeid: 1,
+                pid: 1,
+                message: vec![0; 100].into(),
+            });
+            let ring = Event::Cpg(cpg::Event::TotemConfigurationChange {
+                ring: crate::message::RingId::default(),
+                members: vec![1],
+            });
+            for event in [&message, &message, &ring] {
+                server.notify(id, event);
+            }
+            server.flush();
+        });
+        for expected in [Some((id, 0)), Some((id, 1)), None] {
+            assert_eq!(
+                running.with(|server| server.read_positions().next()),
+                expected
+            );
+            assert!(client.events.try_next().expect("alive").is_some());
+        }
+    }
+}
+
+#[test]
 fn the_server_sees_whether_a_client_has_read_its_events() {
     let running = Running::start("unread", Transport::SharedMemory, Limits::default());
     let (mut client, id) = running.join();

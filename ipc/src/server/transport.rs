@@ -246,6 +246,14 @@ impl ClientChannel {
         matches!(self, Self::Rings(rings) if rings.has_unread_events())
     }
 
+    /// How many of the events that were written the client has not read, according to the client.
+    pub(super) fn unread_events(&self) -> u32 {
+        match self {
+            Self::Rings(rings) => rings.unread_events(),
+            Self::Sockets(sockets) => sockets.unread_events(),
+        }
+    }
+
     /// Sets the flow-control word, which limits what the client may send.
     pub(super) fn set_flow_control(&self, value: u32) {
         match self {

@@ -73,6 +73,9 @@ pub(super) const MAGIC_CONSUMED: u32 = 0xD0D0_D0D0;
 pub(super) const CONTROL_FILE_BYTES: usize = 24;
 /// Byte offset of the flow-control word in a control file.
 pub(super) const CONTROL_FLOW: usize = 4;
+/// Byte offset of the number of unread events in a control file. The server counts it up, and the
+/// client counts it down.
+pub(super) const CONTROL_UNREAD_EVENTS: usize = 16;
 
 const _: () = {
     assert!(data_file_bytes_for(4096) == 1_052_672);

@@ -22,8 +22,9 @@ use super::{
     reader,
     ring_buffer::{self, Reader, RingError, WriteError, Writer},
     ring_layout::{
-        CONTROL_FILE_BYTES, CONTROL_FLOW, DATA_PATH, FLOW_CONTROL, HEADER_FILE_BYTES, HEADER_PATH,
-        PATH_BYTES, REF_COUNT, REQUEST_HEADER_FILE_BYTES, WORD_COUNT,
+        CONTROL_FILE_BYTES, CONTROL_FLOW, CONTROL_UNREAD_EVENTS, DATA_PATH, FLOW_CONTROL,
+        HEADER_FILE_BYTES, HEADER_PATH, PATH_BYTES, REF_COUNT, REQUEST_HEADER_FILE_BYTES,
+        WORD_COUNT,
     },
     semaphore::Semaphore,
     writer,
@@ -128,6 +129,12 @@ impl ServerRings {
         !self.events.is_read()
     }
 
+    /// The number of events in the ring. The client can write any number here.
+    pub(crate) fn unread_events(&self) -> u32 {
+        let [_, _, events] = &self.headers;
+        Semaphore::of(events).count()
+    }
+
     /// Sets the flow-control word, which limits what the client may send.
     pub(crate) fn set_flow_control(&self, value: u32) {
         self.headers[0]
@@ -160,6 +167,17 @@ impl ServerControl {
 
     pub(crate) fn set_flow_control(&self, value: u32) {
         self.0.u32(CONTROL_FLOW).store(value, Ordering::Release);
+    }
+
+    pub(crate) fn count_sent_event(&self) {
+        self.0
+            .u32(CONTROL_UNREAD_EVENTS)
+            .fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The client can write any number here.
+    pub(crate) fn unread_events(&self) -> u32 {
+        self.0.u32(CONTROL_UNREAD_EVENTS).load(Ordering::Relaxed)
     }
 
     /// Whether the client has truncated the file.

@@ -150,7 +150,14 @@ impl ServerSockets {
         event: &(impl Encode + ?Sized),
         scratch: &mut Scratch,
     ) -> Result<(), Errno> {
-        send(self.events.as_fd(), scratch.encode(event), &self.events_to)
+        send(self.events.as_fd(), scratch.encode(event), &self.events_to)?;
+        self.control.count_sent_event();
+        Ok(())
+    }
+
+    /// The number of events in the client's socket, according to the client.
+    pub(crate) fn unread_events(&self) -> u32 {
+        self.control.unread_events()
     }
 
     /// Sets the flow-control word, which limits what the client may send.

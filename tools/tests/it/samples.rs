@@ -165,7 +165,7 @@ fn full_state() -> Value {
     let host = json!({
         "is_real_time": true, "is_memory_locked": true, "sockets": [{ "address": address }],
         "network": [{ "link": 0, "address": "192.0.2.1", "interface": "eth0", "detour": "eth1", "fault": { "kind": "no_carrier" } }],
-        "clients": [{}], "state_error": "text", "log_error": "text", "config": { "key": "text", "restart_needed": ["text"] },
+        "clients": [{}], "hung_clients": [{}], "state_error": "text", "log_error": "text", "config": { "key": "text", "restart_needed": ["text"] },
         "disk": { "free_bytes": 1, "write_us": 2, "error": "text" }, "files": files, "late": ["disk"],
     });
     let event = json!({
@@ -390,6 +390,7 @@ fn add_troubles(daemon: &mut Daemon) {
         });
         state.host.config.key = Some("0123456789abcdef".into());
         state.host.clients.push(api::LocalClient::default());
+        state.host.hung_clients.push(api::HungClient::default());
         let arbiter = api::Arbiter {
             round_trip_ms: Some(1),
             addresses: vec![([192, 0, 2, 9], 5403).into()],

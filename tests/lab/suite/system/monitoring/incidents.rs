@@ -21,6 +21,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [] the_switch_isolates_all_nodes,
         [] a_node_is_shut_down_and_returns,
         [Libcpg] a_client_hangs,
+        [Libcpg] a_client_stops_reading_for_a_while,
         [] a_firewall_rejects_incoming_packets,
         [] one_node_loses_power_and_another_is_paused,
         [] a_cable_flaps,
@@ -137,7 +138,9 @@ fn a_node_is_shut_down_and_returns() {
 
 fn a_client_hangs() {
     play(|scene| {
-        scene.faults.push(("client_dropped", 2));
+        scene
+            .faults
+            .extend([("client_dropped", 2), ("client_hung", 2)]);
         let options = ClientOptions {
             size: Some(60_000),
             verify: false,
@@ -162,6 +165,37 @@ fn a_client_hangs() {
                 finding.contains(&format!("process {}", sleeper.pid())),
                 "{finding}"
             );
+        }
+    });
+}
+
+/// libqb shows its progress in another way for each transport, so nodes 1 and 2 use sockets.
+fn a_client_stops_reading_for_a_while() {
+    let use_sockets = |cluster: &mut Cluster| {
+        for number in [1, 2] {
+            let edit =
+                |text: String| text.replace("[system]", "[system]\nqb_ipc_type = \"socket\"");
+            cluster.node(number).edit_config(edit);
+        }
+    };
+    play_with(use_sockets, |scene| {
+        scene
+            .faults
+            .extend([("client_hung", 2), ("client_hung", 3)]);
+        let mut clients = scene.cluster.clients(&ClientOptions::default());
+        for client in &mut clients[1..] {
+            client.process().signal(Signal::STOP);
+        }
+        clients[0].command("send 1");
+        for (number, client) in (2..).zip(&mut clients[1..]) {
+            wait_metric(&scene.cluster, number, "corosync_clients_hung 1");
+            for command in ["doctor", "history"] {
+                scene.wait(1, command, &["client_hung"], &[number]);
+            }
+            let text = scene.text(1, "doctor");
+            assert!(text.contains(&format!(" {})", client.pid())), "{text}");
+            client.process().signal(Signal::CONT);
+            wait_metric(&scene.cluster, number, "corosync_clients_hung 0");
         }
     });
 }
