@@ -1,8 +1,9 @@
 //! Runs other projects' programs, such as `systemctl` and pacemaker's tools.
 
 use std::{
-    io::Write as _,
-    process::{Command, Stdio},
+    io::{self, Write as _},
+    process::{Child, Command, Output, Stdio},
+    sync::mpsc,
     thread,
     time::{Duration, Instant},
 };
@@ -19,6 +20,9 @@ pub(crate) struct Program<'a> {
 
 /// Pacemaker's tools wait forever if the node that should answer has just died.
 const DEFAULT_LIMIT: Duration = Duration::from_secs(30);
+
+/// `timeout` sends SIGKILL 5 s after SIGTERM.
+const KILL_MAX: Duration = Duration::from_secs(6);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -44,6 +48,12 @@ impl<'a> Program<'a> {
 
     /// Returns its standard output. If it fails, the message has its standard error.
     pub(crate) fn run(self) -> Result<String, Failure> {
+        let late = format!("{} has not answered in {:?}", self.words[0], self.limit);
+        self.try_run()?.ok_or_else(|| Failure::new(late))
+    }
+
+    /// The same, but `None` if it has not ended in time.
+    pub(crate) fn try_run(self) -> Result<Option<String>, Failure> {
         let name = self.words[0];
         let cannot_run = |error| Failure::new(format_args!("cannot run {name}: {error}"));
         let mut child = Command::new("timeout")
@@ -59,18 +69,16 @@ impl<'a> Program<'a> {
             .spawn()
             .map_err(cannot_run)?;
         let mut stdin = child.stdin.take().expect("the input is piped");
-        let output = thread::scope(|scope| {
-            // If the program does not read all of it, its exit status says why.
-            scope.spawn(move || drop(stdin.write_all(self.input.as_bytes())));
-            child.wait_with_output()
-        });
+        let input = self.input.to_owned();
+        // If the program does not read all of it, its exit status says why.
+        thread::spawn(move || drop(stdin.write_all(input.as_bytes())));
+        let Some(output) = wait(child, self.limit) else {
+            return Ok(None);
+        };
         let output = output.map_err(cannot_run)?;
         match output.status.code() {
-            Some(0) => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-            Some(124) => Err(Failure::new(format_args!(
-                "{name} has not answered in {:?}",
-                self.limit
-            ))),
+            Some(0) => Ok(Some(String::from_utf8_lossy(&output.stdout).into_owned())),
+            Some(124) => Ok(None),
             _ => {
                 let errors = String::from_utf8_lossy(&output.stderr);
                 let errors: Vec<&str> = errors.lines().collect();
@@ -82,6 +90,17 @@ impl<'a> Program<'a> {
             }
         }
     }
+}
+
+/// `None` if the program outlives its limit and the signals after it. A process that waits for a
+/// hung file system can survive SIGKILL, and keeps its output open.
+fn wait(child: Child, limit: Duration) -> Option<io::Result<Output>> {
+    if limit.is_zero() {
+        return Some(child.wait_with_output());
+    }
+    let (sender, receiver) = mpsc::channel();
+    thread::spawn(move || drop(sender.send(child.wait_with_output())));
+    receiver.recv_timeout(limit + KILL_MAX).ok()
 }
 
 /// Runs a program with the default limit, and without input.
