@@ -12,6 +12,7 @@ mod local_daemon;
 mod node_list;
 mod pacemaker;
 mod program;
+mod proxmox;
 mod watchdog;
 
 use std::{

@@ -16,7 +16,6 @@ mod follower;
 mod leader_lease;
 mod message;
 mod plan;
-mod proxmox;
 mod ring;
 
 use std::{

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fs, path::Path, time::Duration};
 use config::sbd::Sbd;
 use serde::{Deserialize, Serialize};
 
-use super::{Implementation, Reply, leader_lease::lock, proxmox::HaManager, ring};
+use super::{Implementation, Reply, leader_lease::lock, ring};
 use crate::{
     Failure,
     agent::{
@@ -15,6 +15,7 @@ use crate::{
     node_list,
     pacemaker::{Ending, Maintenance},
     program::run,
+    proxmox::HaManager,
 };
 
 /// A takeover that has begun.

@@ -5,19 +5,18 @@ use std::{fs, path::Path, time::Duration};
 
 use crate::{
     Failure,
-    agent::journal,
     program::{poll, run},
 };
 
 #[derive(Debug)]
-pub(super) struct HaManager<'a> {
+pub(crate) struct HaManager<'a> {
     program: &'a str,
     /// Exists while a takeover has disarmed it.
     marker: &'a Path,
 }
 
 impl HaManager<'_> {
-    pub(super) fn of_this_machine() -> Self {
+    pub(crate) fn of_this_machine() -> Self {
         // Proxmox copies that directory to all nodes, so each of them can arm the manager again.
         Self {
             program: "/usr/sbin/ha-manager",
@@ -27,7 +26,7 @@ impl HaManager<'_> {
 
     /// Returns whether it was armed. Versions that cannot be disarmed do not show this state, and a
     /// minute is enough for a takeover without failures.
-    pub(super) fn disarm(&self) -> Result<bool, Failure> {
+    pub(crate) fn disarm(&self) -> Result<bool, Failure> {
         if !Path::new(self.program).exists() || !self.shows("fencing armed")? {
             return Ok(false);
         }
@@ -43,12 +42,12 @@ impl HaManager<'_> {
     }
 
     /// Returns whether a takeover had disarmed it.
-    pub(super) fn arm(&self) -> Result<bool, Failure> {
+    pub(crate) fn arm(&self) -> Result<bool, Failure> {
         if !self.marker.exists() {
             return Ok(false);
         }
         run(&[self.program, "crm-command", "arm-ha"])?;
-        journal::remove(self.marker)?;
+        fs::remove_file(self.marker)?;
         Ok(true)
     }
 
