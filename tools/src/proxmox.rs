@@ -1,5 +1,38 @@
-//! What the tools know about Proxmox VE.
+//! What the tools know about Proxmox VE. docs/decisions/0028-proxmox.md has the reasons.
+//!
+//! Its cluster file system, pmxcfs, is a client of the daemon and serves `/etc/pve`. Any access to
+//! that directory can hang for ever, so only [`pmxcfs`] touches it.
 
 mod ha_manager;
+pub(crate) mod pmxcfs;
+
+use std::{path::Path, time::Duration};
 
 pub(crate) use self::ha_manager::HaManager;
+use crate::local_daemon::Daemon;
+
+/// Proxmox resets a node that has not renewed its lock for 60 s. It tries every 10 s, and that
+/// needs the ring.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// Whether this machine runs Proxmox VE. That is also true while pmxcfs is stopped or hung.
+pub(crate) fn is_installed() -> bool {
+    Path::new("/usr/bin/pmxcfs").exists()
+}
+
+/// Whether Proxmox uses this daemon, and not another instance on the machine.
+pub(crate) fn uses(daemon: &Daemon) -> bool {
+    daemon.is_the_systems() && is_installed()
+}
+
+/// Why the ring must not wait so long for a paused node.
+pub(crate) fn objection_to_pause(daemon: &Daemon, pause: Duration) -> Option<String> {
+    (uses(daemon) && pause > PAUSE_MAX).then(|| {
+        format!(
+            "no node can renew its HA lock during a pause of {} s, and Proxmox resets a node \
+             after 60 s without that: announce at most {} s",
+            pause.as_secs(),
+            PAUSE_MAX.as_secs()
+        )
+    })
+}

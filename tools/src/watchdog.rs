@@ -3,17 +3,13 @@
 //!
 //! These checks read this machine's settings. Both programs need the same ones on all nodes.
 
-use std::{path::Path, time::Duration};
+use std::time::Duration;
 
 use config::sbd::Sbd;
 use corosync_client::cmap::Value;
 use jiff::SignedDuration;
 
-use crate::{local_daemon::Daemon, pacemaker::Cib, program};
-
-/// Proxmox resets a node that has not renewed its lock for 60 s. It tries every 10 s, and that
-/// needs the ring.
-const PROXMOX_PAUSE_MAX: Duration = Duration::from_secs(30);
+use crate::{local_daemon::Daemon, pacemaker::Cib, program, proxmox};
 
 /// The sbd that watches this daemon, if it has no disk.
 pub(crate) fn diskless_sbd(daemon: &Daemon) -> Option<Sbd> {
@@ -75,27 +71,7 @@ pub(crate) fn objection_to_pause(daemon: &Daemon, pause: Duration) -> Option<Str
             pause.as_secs()
         ));
     }
-    (is_proxmox(daemon) && pause > PROXMOX_PAUSE_MAX).then(|| {
-        format!(
-            "no node can renew its HA lock during a pause of {} s, and Proxmox resets a node \
-             after 60 s without that: announce at most {} s",
-            pause.as_secs(),
-            PROXMOX_PAUSE_MAX.as_secs()
-        )
-    })
-}
-
-/// Proxmox keeps its own copy of the configuration.
-pub(crate) const PROXMOX_FILE: &str = "/etc/pve/corosync.conf";
-
-pub(crate) fn is_proxmox(daemon: &Daemon) -> bool {
-    daemon.is_the_systems() && Path::new(PROXMOX_FILE).exists()
-}
-
-/// Whether Proxmox manages HA resources. Only then is its watchdog armed.
-pub(crate) fn has_proxmox_ha(daemon: &Daemon) -> bool {
-    let resources = std::fs::read_to_string("/etc/pve/ha/resources.cfg");
-    is_proxmox(daemon) && resources.is_ok_and(|text| !text.trim().is_empty())
+    proxmox::objection_to_pause(daemon, pause)
 }
 
 /// Pacemaker accepts any value from sbd's own timeout on. corosync's slow failure detection often

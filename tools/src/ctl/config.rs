@@ -23,7 +23,7 @@ use super::{
     command::{self, Outcome, Report},
     print,
 };
-use crate::{Failure, local_daemon::Daemon, say, watchdog};
+use crate::{Failure, local_daemon::Daemon, proxmox, say, watchdog};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Config {
@@ -344,11 +344,11 @@ impl File {
             text: self.text.as_str().to_owned(),
             force: force.is_set,
         });
-        if result.is_ok() && watchdog::is_proxmox(daemon) {
+        if result.is_ok() && proxmox::uses(daemon) {
             say(&format!(
                 "Proxmox would undo this with its next change. Run: cp {} {}",
                 self.path.display(),
-                watchdog::PROXMOX_FILE
+                "/etc/pve/corosync.conf"
             ));
         }
         match result {

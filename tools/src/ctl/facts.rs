@@ -11,7 +11,7 @@ use corosync_client::admin::{ClientError, Event, Members, NodeState};
 use diagnosis::{Facts, Original};
 use jiff::Timestamp;
 
-use crate::{Failure, agent::takeover, local_daemon::Daemon, program, watchdog};
+use crate::{Failure, agent::takeover, local_daemon::Daemon, program, proxmox, watchdog};
 
 /// How much is collected.
 #[derive(Clone, Copy, Debug)]
@@ -92,7 +92,8 @@ fn add_machine(daemon: &Daemon, facts: &mut Facts) {
     let local = &facts.members.local;
     facts.sbd_hazards = [watchdog::hazards(daemon), objections_of_sbd(daemon, facts)].concat();
     facts.lacks_fence_reaction = watchdog::lacks_fence_reaction(daemon);
-    facts.has_proxmox_ha = watchdog::has_proxmox_ha(daemon);
+    facts.has_proxmox_ha =
+        proxmox::uses(daemon) && proxmox::HaManager::has_resources().unwrap_or(true);
     if daemon.is_the_systems() {
         // Both are empty without the package or without systemd.
         let ask = |words: &[&str]| program::run(words).unwrap_or_default();

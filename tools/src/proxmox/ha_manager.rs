@@ -1,8 +1,9 @@
 //! The HA manager of Proxmox VE. Armed nodes reset themselves when they have had no quorum for a
 //! minute.
 
-use std::{fs, path::Path, time::Duration};
+use std::{path::Path, time::Duration};
 
+use super::pmxcfs::{self, AccessError};
 use crate::{
     Failure,
     program::{poll, run},
@@ -12,7 +13,7 @@ use crate::{
 pub(crate) struct HaManager<'a> {
     program: &'a str,
     /// Exists while a takeover has disarmed it.
-    marker: &'a Path,
+    marker: &'a str,
 }
 
 impl HaManager<'_> {
@@ -20,8 +21,14 @@ impl HaManager<'_> {
         // Proxmox copies that directory to all nodes, so each of them can arm the manager again.
         Self {
             program: "/usr/sbin/ha-manager",
-            marker: Path::new("/etc/pve/corosync-takeover"),
+            marker: "/etc/pve/corosync-takeover",
         }
+    }
+
+    /// Whether there are HA resources. Only then does a watchdog reset nodes.
+    pub(crate) fn has_resources() -> Result<bool, AccessError> {
+        let resources = pmxcfs::read("/etc/pve/ha/resources.cfg")?;
+        Ok(resources.is_some_and(|text| !text.trim().is_empty()))
     }
 
     /// Returns whether it was armed. Versions that cannot be disarmed do not show this state, and a
@@ -30,7 +37,7 @@ impl HaManager<'_> {
         if !Path::new(self.program).exists() || !self.shows("fencing armed")? {
             return Ok(false);
         }
-        fs::write(self.marker, "")?;
+        pmxcfs::change(&["touch", self.marker])?;
         run(&[self.program, "crm-command", "disarm-ha", "freeze"])?;
         poll(Duration::from_secs(60), || {
             if self.shows("fencing disarmed")? {
@@ -43,11 +50,11 @@ impl HaManager<'_> {
 
     /// Returns whether a takeover had disarmed it.
     pub(crate) fn arm(&self) -> Result<bool, Failure> {
-        if !self.marker.exists() {
+        if pmxcfs::read(self.marker)?.is_none() {
             return Ok(false);
         }
         run(&[self.program, "crm-command", "arm-ha"])?;
-        fs::remove_file(self.marker)?;
+        pmxcfs::change(&["rm", "--force", self.marker])?;
         Ok(true)
     }
 
@@ -60,6 +67,8 @@ impl HaManager<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::program::Program;
 
@@ -84,7 +93,7 @@ mod tests {
             .unwrap();
         let manager = HaManager {
             program: &program,
-            marker: &directory.path().join("marker"),
+            marker: &directory.path().join("marker").display().to_string(),
         };
 
         fs::write(format!("{program}.state"), "fencing armed").unwrap();
