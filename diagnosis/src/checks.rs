@@ -4,6 +4,7 @@ mod config;
 mod found;
 mod host;
 mod pacemaker;
+pub mod proxmox;
 mod quorum;
 mod ring;
 mod timeouts;

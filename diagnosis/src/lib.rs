@@ -37,6 +37,7 @@ use serde::Serialize;
 
 pub use crate::{
     cause::Cause,
+    checks::proxmox,
     facts::{Facts, Fencing, NoDaemon, Original, Pacemaker, PacemakerNode, ResourceStart},
     problem::{
         Action, Effect, EffectKind, Finding, Incident, Measure, Nodes, Problem, Remedy, Severity,

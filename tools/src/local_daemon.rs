@@ -1,6 +1,13 @@
 //! Connections to the local daemon.
 
-use std::{fmt::Display, io, sync::mpsc, thread, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+    io,
+    sync::mpsc,
+    thread,
+    time::Duration,
+};
 
 use api::DlmUse;
 use clap::Args;
@@ -142,6 +149,21 @@ impl Daemon {
                 .iter()
                 .map(|(group, member)| (group.as_bytes(), member.nodeid)),
         ))
+    }
+
+    /// The nodes in each process group. A name is printable, and lacks the final zero that C
+    /// programs include.
+    pub(crate) fn groups(&self) -> Result<BTreeMap<String, BTreeSet<u32>>, Error> {
+        let mut groups = BTreeMap::<String, BTreeSet<u32>>::new();
+        for (group, member) in self.cpg()?.iterate(cpg::IterationKind::All, None)? {
+            let name = group.as_bytes();
+            let name = name.strip_suffix(b"\0").unwrap_or(name).escape_ascii();
+            groups
+                .entry(name.to_string())
+                .or_default()
+                .insert(member.nodeid);
+        }
+        Ok(groups)
     }
 
     /// What the node waits for. The daemon answers this at any time.

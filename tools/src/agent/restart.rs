@@ -26,6 +26,10 @@ use crate::{
         standby::{self, Evacuation},
     },
     program::{self, poll},
+    proxmox::{
+        self,
+        pmxcfs::{self, RECONNECT_MAX},
+    },
     say, watchdog,
 };
 
@@ -107,6 +111,9 @@ fn restart() -> Result<(), Failure> {
                 "a client other than pacemaker must approve its shutdown: stop that first",
             ));
         }
+        if proxmox::is_installed() {
+            return restart_under_pmxcfs(&daemon, &state);
+        }
         set_step("restarting corosync");
         return COROSYNC.job("restart");
     }
@@ -129,6 +136,26 @@ fn restart() -> Result<(), Failure> {
     COROSYNC
         .job("restart")
         .map_err(|_| Failure::new("corosync has failed to start: see journalctl -u corosync there"))
+}
+
+/// The node leaves only when the others have all its writes, and is back when it has all of theirs.
+fn restart_under_pmxcfs(daemon: &Daemon, before: &NodeState) -> Result<(), Failure> {
+    set_step("checking pmxcfs");
+    poll(RECONNECT_MAX, || {
+        pmxcfs::check_joined(daemon, before.view.members.clone())
+    })?;
+    pmxcfs::check_none_hung(daemon)?;
+    pmxcfs::check_synchronised(before.node)?;
+    check_dispensable(daemon, before)?;
+
+    set_step("restarting corosync");
+    COROSYNC.job("restart")?;
+    set_step("waiting for pmxcfs to synchronise");
+    await_quorum();
+    poll(2 * RECONNECT_MAX, || {
+        pmxcfs::check_joined(daemon, before.view.members.clone())?;
+        pmxcfs::check_synchronised(before.node)
+    })
 }
 
 fn await_evacuation(daemon: &Daemon, before: &NodeState) -> Result<(), Failure> {

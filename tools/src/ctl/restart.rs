@@ -1,12 +1,13 @@
 //! `corosyncctl restart`: a rolling restart, one node at a time, so that the cluster keeps running.
 //!
 //! Before each step, all nodes must be in one ring. After it, they must be in one ring again,
-//! synchronised, with quorum and with the votes that they had. Otherwise the command stops and says
-//! what to do. The nodes themselves make sure that no two of them restart at once, and that the
-//! others keep quorum. Each also handles pacemaker's standby for its own restart, so this
-//! command can be killed at any time.
+//! synchronised, with quorum and with the votes that they had, and the node's clients must be back
+//! in their process groups. Otherwise the command stops and says what to do. The nodes themselves
+//! make sure that no two of them restart at once, and that the others keep quorum. Each also takes
+//! care of pacemaker and pmxcfs for its own restart, so this command can be killed at any time.
 
 use std::{
+    collections::BTreeSet,
     io::{self, Write as _},
     thread,
     time::{Duration, Instant},
@@ -30,6 +31,10 @@ pub(crate) struct Restart {
     /// The nodes to restart, by name or nodeid.
     #[arg(value_name = "NODE", required_unless_present = "rolling")]
     nodes: Vec<String>,
+
+    /// Do not wait for this process group, because its program does not reconnect.
+    #[arg(long, value_name = "GROUP")]
+    ignore_group: Vec<String>,
 }
 
 /// How long a node may take to rejoin. The time in which it reports a step of its agent does not
@@ -64,6 +69,8 @@ struct Target {
     before: NodeState,
     /// The state of this node before.
     local: NodeState,
+    /// The process groups that its clients have to rejoin.
+    groups: BTreeSet<String>,
 }
 
 pub(super) fn run(restart: &Restart, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
@@ -82,7 +89,7 @@ pub(super) fn run(restart: &Restart, daemon: &Daemon, as_json: bool) -> Result<E
     let mut report = Report::default();
     for (index, &nodeid) in order.iter().enumerate() {
         let began = Instant::now();
-        let target = begin(daemon, members, nodeid)
+        let target = begin(daemon, members, nodeid, &restart.ignore_group)
             .map_err(|failure| with_rest(failure, &order[index..]))?;
         let version = wait(daemon, &target, &order[index..], as_json)?;
         let seconds = began.elapsed().as_secs_f64();
@@ -132,7 +139,12 @@ fn order(local: &NodeState, names: &[String]) -> Result<Vec<u32>, Failure> {
 }
 
 /// Checks that the node would come back, and tells it to restart.
-fn begin(daemon: &Daemon, members: &[u32], node: u32) -> Result<Target, Failure> {
+fn begin(
+    daemon: &Daemon,
+    members: &[u32],
+    node: u32,
+    ignored: &[String],
+) -> Result<Target, Failure> {
     // A busy daemon may not report at once, and a new cluster key may not be in the key file yet.
     let until = Instant::now() + REPORT_MAX;
     let before = loop {
@@ -164,6 +176,8 @@ fn begin(daemon: &Daemon, members: &[u32], node: u32) -> Result<Target, Failure>
         }
         thread::sleep(POLL_INTERVAL);
     };
+    let mut groups = groups_of(daemon, node)?;
+    groups.retain(|group| !ignored.contains(group));
     // The report can take seconds, during which another member may be lost.
     let local = daemon.admin().node()?;
     check(&local, members)?;
@@ -182,7 +196,14 @@ fn begin(daemon: &Daemon, members: &[u32], node: u32) -> Result<Target, Failure>
         label,
         before,
         local,
+        groups,
     })
+}
+
+fn groups_of(daemon: &Daemon, node: u32) -> Result<BTreeSet<String>, Failure> {
+    let mut groups = daemon.groups()?;
+    groups.retain(|_, nodes| nodes.contains(&node));
+    Ok(groups.into_keys().collect())
 }
 
 /// A node whose agent is at work. The daemons do not know how long its resources take to move.
@@ -260,9 +281,15 @@ fn wait(daemon: &Daemon, target: &Target, rest: &[u32], as_json: bool) -> Result
     let earlier = files(&target.before).and_then(|files| files.restart_failure.as_ref());
     let is_under_pacemaker = target.before.is_shutdown_tracked;
     let limit = BACK_MAX + command::stall_max(&target.local);
-    let mut last_step = String::new();
     let mut lack = not_rejoined(label);
-    let mut has_explained = false;
+    let mut told = String::new();
+    let mut tell = |progress: String| -> io::Result<()> {
+        if !as_json && progress != told {
+            writeln!(io::stdout(), "{label} {progress}")?;
+            told = progress;
+        }
+        Ok(())
+    };
     // Each query makes all nodes send their states, which must not delay the one that rejoins.
     let interval = POLL_INTERVAL * (target.before.nodes.len().div_ceil(12) as u32).pow(2);
     while start.elapsed() < limit {
@@ -294,23 +321,27 @@ fn wait(daemon: &Daemon, target: &Target, rest: &[u32], as_json: bool) -> Result
             });
         } else if let Some(step) = &files.restart_step {
             start = Instant::now();
-            if is_under_pacemaker && !as_json && *step != last_step {
-                writeln!(io::stdout(), "{label} is {}", printable(step))?;
-                last_step.clone_from(step);
+            if is_under_pacemaker {
+                tell(format!("is {}", printable(step)))?;
             }
         } else if state.run != target.before.run {
-            match missing(&all, target) {
-                Some(found) => lack = found,
-                None => return Ok(printable(&state.version)),
-            }
             let awaits_device = has_device_vote(&target.local, state.node)
                 && !has_device_vote(&all.local, state.node);
-            if awaits_device && !has_explained && !as_json {
-                writeln!(
-                    io::stdout(),
-                    "{label} has rejoined, and waits for the vote of the quorum device"
-                )?;
-                has_explained = true;
+            if let Some(found) = missing(&all, target) {
+                lack = found;
+                if awaits_device {
+                    tell("has rejoined, and waits for the vote of the quorum device".to_owned())?;
+                }
+            } else if let Some(groups) = absent_groups(daemon, target) {
+                lack = format!(
+                    "no client on {label} has rejoined {groups}: start its program there. To go on \
+                     without such a group, add --ignore-group GROUP"
+                );
+                tell(format!(
+                    "has rejoined, and waits for its clients in {groups}"
+                ))?;
+            } else {
+                return Ok(printable(&state.version));
             }
         }
     }
@@ -358,6 +389,19 @@ fn missing(
         .map(|label| format!("{label} has no vote: `corosyncctl quorum explain` there shows why"))
         // corosync-qdevice restarts with the daemon, and has to connect to its server again.
         .or_else(|| lost(has_device_vote).map(|label| without_device(now, &label)))
+}
+
+/// The former groups of the node that it is not known to have rejoined, as a list.
+///
+/// A replicated service has its state in the members of its group. If the next node restarted now,
+/// the last member with that state could be gone before another one has received it.
+fn absent_groups(daemon: &Daemon, target: &Target) -> Option<String> {
+    let present = groups_of(&daemon.within(ANSWER_SECONDS), target.before.node).unwrap_or_default();
+    let absent = target.groups.difference(&present);
+    let names: Vec<String> = absent
+        .map(|group| format!("the group \"{group}\""))
+        .collect();
+    (!names.is_empty()).then(|| names.join(" and "))
 }
 
 fn not_rejoined(label: &str) -> String {

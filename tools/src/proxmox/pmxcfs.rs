@@ -2,10 +2,15 @@
 //!
 //! A child process makes each access. A thread would not do: while it waits for a hung FUSE daemon,
 //! the whole tool may be unable to exit.
+//!
+//! pmxcfs accepts writes whenever the daemon has quorum, even if it is alone in its group. When
+//! members meet, the database with the most writes replaces the others. So if alpha writes alone
+//! and leaves, and then beta joins and writes alone, the writes of one of them are lost. A command
+//! that stops daemons has to rule that out.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
-use crate::{Failure, program::Program};
+use crate::{Failure, join, local_daemon::Daemon, program::Program};
 
 /// Why an access to `/etc/pve` has failed.
 #[derive(Debug, thiserror::Error)]
@@ -22,6 +27,12 @@ impl From<AccessError> for Failure {
         Self::new(error)
     }
 }
+
+/// The process group in which the files are replicated.
+const GROUP: &str = "pve_dcdb_v1";
+
+/// pmxcfs tries to connect to the daemon about every 6 s. This allows for two attempts.
+pub(crate) const RECONNECT_MAX: Duration = Duration::from_secs(15);
 
 /// Reads are served from the memory of the local pmxcfs.
 const READ_MAX: Duration = Duration::from_secs(3);
@@ -40,6 +51,59 @@ pub(super) fn read(path: &str) -> Result<Option<String>, AccessError> {
 /// Runs a program that changes `/etc/pve`, such as `mkdir`.
 pub(super) fn change(words: &[&str]) -> Result<(), AccessError> {
     access(words, "", WRITE_MAX).map(drop)
+}
+
+/// The nodes whose pmxcfs is in the group.
+pub(crate) fn members(daemon: &Daemon) -> Result<BTreeSet<u32>, Failure> {
+    Ok(daemon.groups()?.remove(GROUP).unwrap_or_default())
+}
+
+/// Fails unless the pmxcfs of each of these nodes is in the group.
+pub(crate) fn check_joined(
+    daemon: &Daemon,
+    nodes: impl IntoIterator<Item = u32>,
+) -> Result<(), Failure> {
+    let members = members(daemon)?;
+    let absent = nodes.into_iter().filter(|node| !members.contains(node));
+    let absent: Vec<String> = absent.map(|node| format!("node {node}")).collect();
+    if absent.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(format_args!(
+        "pmxcfs is not connected on {}: see `systemctl status pve-cluster` there",
+        join(absent, ", ")
+    )))
+}
+
+/// Fails if a daemon reports its pmxcfs as hung. As soon as a member left the group, all others
+/// would wait for that one, until the watchdog resets them.
+pub(crate) fn check_none_hung(daemon: &Daemon) -> Result<(), Failure> {
+    let all = daemon.admin().members(None)?;
+    for state in all.states() {
+        if state
+            .host
+            .hung_clients
+            .iter()
+            .any(diagnosis::proxmox::is_pmxcfs)
+        {
+            return Err(Failure::new(format_args!(
+                "pmxcfs hangs on {}: see `corosyncctl doctor`",
+                all.local.label(state.node)
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Fails unless the pmxcfs of this node, `local`, has synchronised with its group. Only a write
+/// shows that, because it waits until all members have sent their state.
+pub(crate) fn check_synchronised(local: u32) -> Result<(), Failure> {
+    let probe = format!("/etc/pve/priv/corosync-probe-{local}");
+    // It may be left from an earlier attempt. Its removal is a write in any case.
+    if let Err(hung @ AccessError::Hung(_)) = change(&["mkdir", &probe]) {
+        return Err(hung.into());
+    }
+    Ok(change(&["rmdir", &probe])?)
 }
 
 fn access(words: &[&str], input: &str, limit: Duration) -> Result<String, AccessError> {

@@ -6,7 +6,7 @@
 use std::{env, fs, path::PathBuf, process::Stdio};
 
 use lab::{
-    Cluster, Ended, Flavour, HANG, NodeNumber, Program, Spec, eventually,
+    ClientOptions, Cluster, Ended, Flavour, HANG, NodeNumber, Program, Spec, eventually,
     order::{Entry, Log, check},
     sandbox, system_tests,
 };
@@ -15,6 +15,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
     system_tests![
         [] each_node_of_a_loaded_ring_is_upgraded_and_no_message_is_lost,
         [] one_command_restarts_all_nodes_one_after_the_other,
+        [sandbox::Need::Libcpg] the_next_node_restarts_only_when_the_clients_of_the_last_one_are_back,
     ]
 }
 
@@ -218,4 +219,43 @@ fn one_command_restarts_all_nodes_one_after_the_other() {
         restarted.map(|node| &node["nodeid"]).eq([2, 3, 1]),
         "{said}"
     );
+}
+
+fn the_next_node_restarts_only_when_the_clients_of_the_last_one_are_back() {
+    let mut cluster = Cluster::start(Spec {
+        flavour: Flavour::Ours,
+        hosts: true,
+        token_ms: Some(5000),
+        ..Spec::default()
+    });
+    let options = ClientOptions::default();
+    let _clients = cluster.clients(&options);
+    cluster.wait_quorum(&[1, 2, 3]);
+    let restart = |cluster: &Cluster, arguments: &[&str]| {
+        let mut command = cluster.command(1, sandbox::program("corosyncctl"));
+        Program::start(command.arg("restart").args(arguments))
+    };
+    // This test is the service manager of all nodes.
+    let start_again = |cluster: &mut Cluster, node| {
+        assert_eq!(cluster.node_mut(node).wait_end(), RESTART);
+        cluster.start_node(node);
+    };
+
+    let mut tool = restart(&cluster, &["2", "3"]);
+    let mut new_clients = Vec::new();
+    let mut group = String::new();
+    for node in [2, 3] {
+        start_again(&mut cluster, node);
+        group = tool.wait("a wait for clients", |line| {
+            let (_, name) = line.split_once("waits for its clients in the group ")?;
+            Some(name.trim_matches('"').to_owned())
+        });
+        assert!(tool.process().is_running() && cluster.node_mut(3).runs());
+        new_clients.push(cluster.client(node, &options));
+    }
+    assert_eq!(tool.process().wait(HANG), Some(Ended::Exit(0)));
+
+    let mut tool = restart(&cluster, &["2", "--ignore-group", &group]);
+    start_again(&mut cluster, 2);
+    assert_eq!(tool.process().wait(HANG), Some(Ended::Exit(0)));
 }
