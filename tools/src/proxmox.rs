@@ -3,6 +3,7 @@
 //! Its cluster file system, pmxcfs, is a client of the daemon and serves `/etc/pve`. Any access to
 //! that directory can hang for ever, so only [`pmxcfs`] touches it.
 
+pub(crate) mod cluster_file;
 mod ha_manager;
 pub(crate) mod pmxcfs;
 
@@ -36,3 +37,8 @@ pub(crate) fn objection_to_pause(daemon: &Daemon, pause: Duration) -> Option<Str
         )
     })
 }
+
+/// Why the tools do not add, remove or rename a node. pvecm also takes care of its certificate,
+/// its SSH keys and its database.
+pub(crate) const OWNS_NODES: &str = "Proxmox VE manages the nodes of this cluster, so nothing has \
+    changed: use `pvecm add` on a new node, or `pvecm delnode` on one that stays";

@@ -21,7 +21,7 @@ use super::{
     print,
     style::{Span, Text, Tone, heading, plain},
 };
-use crate::{Failure, local_daemon::Daemon, say, watchdog};
+use crate::{Failure, local_daemon::Daemon, proxmox, say, watchdog};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Arbiter {
@@ -63,7 +63,7 @@ pub(crate) struct Add {
 struct Listed<'a> {
     #[serde(flatten)]
     arbiter: &'a admin::Arbiter,
-    /// As `corosync-arbiter list` shows it. `None` if this user may not change the configuration.
+    /// As `corosync-arbiter list` shows it. `None` if this user may not read the configuration.
     key_id: Option<String>,
 }
 
@@ -126,7 +126,7 @@ fn list(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
         .quorum
         .and_then(|quorum| quorum.device)
         .unwrap_or_default();
-    let file = File::read(daemon).ok();
+    let file = File::read_only(daemon).ok();
     let in_file = file.and_then(|file| listed(&file).ok()).unwrap_or_default();
     let mut rows = vec![heading(&["ADDRESSES", "STATE", "ROUND TRIP", "KEY"])];
     let mut all = Vec::new();
@@ -165,11 +165,14 @@ fn list(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
 fn add(options: &Add, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     let mut file = File::read(daemon)?;
     if file.text.get("quorum.device.model").is_some() {
-        return Err(refused(
-            "this cluster uses corosync-qdevice, and can have only one quorum device: stop \
-             corosync-qdevice on all nodes, and run `corosyncctl config unset quorum.device` \
-             first",
-        ));
+        let removal = if proxmox::uses(daemon) {
+            "run `pvecm qdevice remove`"
+        } else {
+            "stop corosync-qdevice on all nodes, and run `corosyncctl config unset quorum.device`"
+        };
+        return Err(refused(format_args!(
+            "this cluster uses corosync-qdevice, and can have only one quorum device: {removal} first"
+        )));
     }
     let mut all = listed(&file)?;
     let config = file.config()?;

@@ -23,7 +23,12 @@ use super::{
     command::{self, Outcome, Report},
     print,
 };
-use crate::{Failure, local_daemon::Daemon, proxmox, say, watchdog};
+use crate::{
+    Failure,
+    local_daemon::Daemon,
+    proxmox::{self, cluster_file},
+    say, watchdog,
+};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Config {
@@ -134,6 +139,15 @@ pub(super) struct File {
     pub(super) state: NodeState,
     /// The node that the change removes.
     pub(super) removed: Option<u32>,
+    owner: FileOwner,
+}
+
+/// Who takes a changed file to the other nodes.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum FileOwner {
+    Daemon,
+    /// The text is that of [`cluster_file`], and the daemon's file is only a copy of it.
+    Proxmox,
 }
 
 /// A node in the list of a [`File`].
@@ -155,10 +169,39 @@ impl File {
         {
             return Err(Failure::new("only root may change the configuration"));
         }
+        if proxmox::uses(daemon) {
+            return file.into_original();
+        }
         Ok(file)
     }
 
-    fn read_only(daemon: &Daemon) -> Result<Self, Failure> {
+    /// Replaces the text of this node's copy by Proxmox' original.
+    fn into_original(self) -> Result<Self, Failure> {
+        if !self.state.view.is_quorate {
+            let text = "this partition has no quorum, so /etc/pve is read-only: start the absent \
+                        nodes, or if they are certainly powered off, run `pvecm expected` first";
+            return Err(Failure::with_code(text, Exit::NotQuorate as u8));
+        }
+        let path = cluster_file::PATH;
+        let text = ConfigText::new(&cluster_file::read()?, Path::new(path)).map_err(refused)?;
+        let is_copy = self.path == Path::new(diagnosis::proxmox::NODE_FILE);
+        if !is_copy || text.version() < self.text.version().max(self.state.host.config.version) {
+            // Whichever of the two were changed, the settings of the other one would be lost.
+            return Err(refused(format_args!(
+                "{} is no longer a copy of {path}, so nothing has changed: see `corosyncctl doctor`",
+                self.path.display()
+            )));
+        }
+        Ok(Self {
+            before: text.clone(),
+            text,
+            owner: FileOwner::Proxmox,
+            ..self
+        })
+    }
+
+    /// Reads the file that the daemon reads.
+    pub(super) fn read_only(daemon: &Daemon) -> Result<Self, Failure> {
         let state = daemon.admin().node()?;
         let path = PathBuf::from(&state.host.config.file);
         let version = state.host.config.version;
@@ -166,7 +209,8 @@ impl File {
             Failure::new(format_args!("cannot read {}: {error}", path.display()))
         })?;
         let text = ConfigText::new(&text, &path).map_err(refused)?;
-        if text.version() < version {
+        // On Proxmox, the advice below would be wrong, and the next change replaces the copy.
+        if text.version() < version && !proxmox::uses(daemon) {
             // Editing this text would revert later changes on all nodes, and remove the nodes that
             // it lacks.
             return Err(refused(format_args!(
@@ -184,6 +228,7 @@ impl File {
             text,
             state,
             removed: None,
+            owner: FileOwner::Daemon,
         })
     }
 
@@ -276,7 +321,8 @@ impl File {
     /// Prints what to do if the changes include local settings. Each node would keep its own.
     fn refuse_local(&self, as_json: bool) -> Option<Exit> {
         let local = self.text.local_differences(&self.before);
-        if local.is_empty() {
+        // pmxcfs copies the whole file, and root on one of its nodes is root on all.
+        if local.is_empty() || self.owner == FileOwner::Proxmox {
             return None;
         }
         let reason = format!(
@@ -318,7 +364,16 @@ impl File {
                 .print(as_json)
                 .map(Some);
         }
-        if let Some(reason) = self.lacking_member(daemon)? {
+        let objection = match self.owner {
+            FileOwner::Daemon => self.lacking_member(daemon)?,
+            FileOwner::Proxmox if force.is_set => Some(
+                "--force is not available on Proxmox VE, so nothing has changed: \
+                 `pvecm expected` forces quorum"
+                    .to_owned(),
+            ),
+            FileOwner::Proxmox => cluster_file::objection(&self.before, &self.text),
+        };
+        if let Some(reason) = objection {
             super::complain(as_json, &reason);
             return Ok(Some(Exit::Config));
         }
@@ -340,30 +395,36 @@ impl File {
             );
             return Ok(Some(Exit::Config));
         }
-        let result = daemon.admin().run(&Command::ReplaceConfig {
-            text: self.text.as_str().to_owned(),
-            force: force.is_set,
-        });
-        if result.is_ok() && proxmox::uses(daemon) {
-            say(&format!(
-                "Proxmox would undo this with its next change. Run: cp {} {}",
-                self.path.display(),
-                "/etc/pve/corosync.conf"
-            ));
-        }
+        let result = match self.owner {
+            FileOwner::Daemon => daemon.admin().run(&Command::ReplaceConfig {
+                text: self.text.as_str().to_owned(),
+                force: force.is_set,
+            }),
+            FileOwner::Proxmox => cluster_file::replace(daemon, &self.before, &self.text)?,
+        };
         match result {
             // The daemon of a removed node is stopping.
             Ok(()) if force.is_set && stays => command::await_quorum(daemon).map(|()| None),
             Ok(()) => Ok(None),
             Err(error) => {
-                let unknown = format!(
-                    "when the nodes are connected again, they settle on one file by themselves: \
-                     then see whether {} has the change, and repeat the command if not",
-                    self.path.display()
-                );
+                let unknown = self.advice_for_unknown_outcome();
                 let rejected = "the new configuration was rejected";
                 command::tell_failure(daemon, error, rejected, &unknown, as_json).map(Some)
             }
+        }
+    }
+
+    fn advice_for_unknown_outcome(&self) -> String {
+        match self.owner {
+            FileOwner::Daemon => format!(
+                "when the nodes are connected again, they settle on one file by themselves: then \
+                 see whether {} has the change, and repeat the command if not",
+                self.path.display()
+            ),
+            FileOwner::Proxmox => format!(
+                "see whether {} has the change, and `corosyncctl doctor` for whether it is in use",
+                cluster_file::PATH
+            ),
         }
     }
 

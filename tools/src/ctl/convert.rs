@@ -14,7 +14,7 @@ use config::{
 use serde_json::{Value, json};
 
 use super::{Exit, print_json};
-use crate::Failure;
+use crate::{Failure, proxmox};
 
 #[derive(Args, Debug)]
 pub(crate) struct Convert {
@@ -52,6 +52,12 @@ pub(crate) fn run(options: &Convert, as_json: bool) -> Result<Exit, Failure> {
     };
     let mut kept = None;
     if let Some(output) = &options.output {
+        let is_for_service = std::path::absolute(output)?.starts_with("/etc/corosync");
+        if proxmox::is_installed() && (is_for_service || options.pointer) {
+            return Err(super::config::refused(
+                "Proxmox VE writes only corosync.conf, and the daemon would no longer read that",
+            ));
+        }
         write_new(output, &conversion.text).map_err(|error| {
             Failure::new(format_args!("cannot write {}: {error}", output.display()))
         })?;

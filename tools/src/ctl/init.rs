@@ -14,7 +14,7 @@ use protocol::crypto::ClusterKey;
 use serde_json::json;
 
 use super::{Exit, command::await_quorum, config::refused, print};
-use crate::{Failure, join, local_daemon::Daemon};
+use crate::{Failure, join, local_daemon::Daemon, proxmox};
 
 #[derive(Args, Debug)]
 pub(crate) struct Init {
@@ -71,6 +71,12 @@ const CONF: Template = Template {
 
 pub(super) fn run(init: &Init, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     let directory = init.directory.as_deref().unwrap_or(Path::new(DIRECTORY));
+    if directory == Path::new(DIRECTORY) && proxmox::is_installed() {
+        return Err(refused(
+            "Proxmox VE manages the cluster of this machine: run `corosync-select corosync-rs`, \
+             and then `pvecm create` or `pvecm add`",
+        ));
+    }
     if !init.force && !replace::is_vacant(directory) {
         let text = format!(
             "{} already contains a cluster configuration. To leave that cluster and create a new \

@@ -20,7 +20,7 @@ use super::{
     key, print,
     style::{Text, Tone, heading, plain},
 };
-use crate::{Failure, join, local_daemon::Daemon, say, watchdog};
+use crate::{Failure, join, local_daemon::Daemon, proxmox, say, watchdog};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Node {
@@ -114,6 +114,9 @@ const REMOVAL_MAX: Duration = Duration::from_secs(10);
 pub(super) fn run(node: &Node, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     match node {
         Node::List => list(daemon, as_json),
+        Node::Add { .. } | Node::Remove { .. } | Node::Rename { .. } if proxmox::uses(daemon) => {
+            Err(refused(proxmox::OWNS_NODES))
+        }
         Node::Add {
             name,
             addresses,

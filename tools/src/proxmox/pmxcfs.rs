@@ -48,6 +48,11 @@ pub(super) fn read(path: &str) -> Result<Option<String>, AccessError> {
     }
 }
 
+/// Creates or overwrites a file.
+pub(super) fn write(path: &str, text: &str) -> Result<(), AccessError> {
+    access(&["tee", path], text, WRITE_MAX).map(drop)
+}
+
 /// Runs a program that changes `/etc/pve`, such as `mkdir`.
 pub(super) fn change(words: &[&str]) -> Result<(), AccessError> {
     access(words, "", WRITE_MAX).map(drop)

@@ -1,0 +1,213 @@
+//! `/etc/pve/corosync.conf`, the original of the configuration on Proxmox VE.
+//!
+//! Whenever it is written, each pmxcfs replaces its node's `/etc/corosync/corosync.conf` with it,
+//! unless that copy has a higher `config_version`. So a change to the copies does not last, and the
+//! tools change the original, under the lock that pvecm takes.
+
+use std::{
+    collections::BTreeSet,
+    thread,
+    time::{Duration, Instant},
+};
+
+use config::edit::ConfigText;
+use corosync_client::admin::{ClientError, Command, Error, ErrorKind};
+
+use super::{
+    OWNS_NODES,
+    pmxcfs::{self, AccessError},
+};
+use crate::{Failure, local_daemon::Daemon, say};
+
+pub(crate) const PATH: &str = diagnosis::proxmox::CLUSTER_FILE;
+/// Not `corosync.conf.new`: Proxmox' manual tells administrators to keep their drafts there.
+const DRAFT: &str = "/etc/pve/corosync.conf.corosyncctl";
+const LOCKS: &str = "/etc/pve/priv/lock";
+const LOCK: &str = "/etc/pve/priv/lock/file-corosync_conf";
+
+/// As long as pvecm waits for the lock.
+const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
+/// How long the file may take to reach all members.
+const ROLLOUT_MAX: Duration = Duration::from_secs(20);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(crate) fn read() -> Result<String, Failure> {
+    pmxcfs::read(PATH)?.ok_or_else(|| {
+        Failure::new(format_args!(
+            "there is no {PATH}: see `systemctl status pve-cluster`"
+        ))
+    })
+}
+
+/// Why Proxmox could not work with this change.
+pub(crate) fn objection(before: &ConfigText, after: &ConfigText) -> Option<String> {
+    let identities = |text: &ConfigText| -> BTreeSet<_> {
+        text.nodes()
+            .into_iter()
+            .map(|node| (node.nodeid, node.name))
+            .collect()
+    };
+    if identities(before) != identities(after) {
+        return Some(OWNS_NODES.to_owned());
+    }
+    let line = unreadable_line(after.as_str())?;
+    Some(format!(
+        "pvecm could not read the line {line:?}, so nothing has changed: it needs a space after \
+         each colon and before each brace, none inside a value, and no repeated section except \
+         node and interface"
+    ))
+}
+
+/// pvecm splits the file at white space, and keeps sections by name.
+fn unreadable_line(text: &str) -> Option<&str> {
+    // For each open section, the names of the sections in it.
+    let mut open = vec![BTreeSet::new()];
+    text.lines().map(str::trim).find(|line| {
+        let statement = line.split('#').next().unwrap_or_default();
+        match statement.split_whitespace().collect::<Vec<_>>()[..] {
+            [] => false,
+            ["}"] => open.pop().is_none(),
+            [name, "{"] => {
+                let is_new = open.last_mut().is_some_and(|names| names.insert(name));
+                open.push(BTreeSet::new());
+                !is_new && !matches!(name, "node" | "interface")
+            }
+            [key, _] => !key.ends_with(':'),
+            _ => true,
+        }
+    })
+}
+
+/// Replaces the file, and waits until the daemons use it.
+///
+/// The outer error means that the file was not touched. The inner one is the daemons' answer: if
+/// they have rejected the change, the settings of `before` are back in the file.
+pub(crate) fn replace(
+    daemon: &Daemon,
+    before: &ConfigText,
+    after: &ConfigText,
+) -> Result<Result<(), ClientError>, Failure> {
+    // A member that does not get the file keeps all others from applying it.
+    pmxcfs::check_joined(daemon, daemon.admin().node()?.view.members)?;
+    pmxcfs::check_none_hung(daemon)?;
+    let _lock = FileLock::acquire()?;
+    if read()?.trim_end() != before.as_str().trim_end() {
+        return Err(Failure::new(format_args!(
+            "somebody else has changed {PATH} meanwhile, so this change was not made: try again"
+        )));
+    }
+    pmxcfs::write(DRAFT, after.as_str())?;
+    let result = activate_draft()
+        .map_err(unknown)
+        .and_then(|()| await_applied(daemon, after.version()));
+    let is_rejected = matches!(
+        &result,
+        Err(ClientError::Daemon(error)) if error.kind != ErrorKind::OutcomeUnknown
+    );
+    if is_rejected && let Err(failure) = restore(before, after.version()) {
+        return Ok(Err(unknown(format_args!(
+            "the nodes have rejected the change, and {PATH} could not be restored: {}",
+            failure.message
+        ))));
+    }
+    Ok(result)
+}
+
+/// With a rename, because pmxcfs distributes and reloads the file after each single write to it.
+/// It returns when the local pmxcfs has asked for that reload.
+fn activate_draft() -> Result<(), AccessError> {
+    pmxcfs::change(&["mv", "--no-target-directory", DRAFT, PATH])
+}
+
+/// pmxcfs discards the result of its reload. If that has not applied the file, another one tells why.
+fn await_applied(daemon: &Daemon, version: u64) -> Result<(), ClientError> {
+    let admin = daemon.admin();
+    let until = Instant::now() + ROLLOUT_MAX;
+    while admin.node().map_err(unknown)?.host.config.version < version {
+        if Instant::now() >= until {
+            return Err(unknown("pmxcfs has not copied the file to all nodes yet"));
+        }
+        if let Err(ClientError::Daemon(error)) = admin.run(&Command::Reload)
+            && matches!(error.kind, ErrorKind::Rejected | ErrorKind::NoQuorum)
+            && admin.node().map_err(unknown)?.reload_differs_on.is_empty()
+        {
+            return Err(ClientError::Daemon(error));
+        }
+        thread::sleep(RETRY_INTERVAL);
+    }
+    Ok(())
+}
+
+/// The rejected file is on all nodes by now, and might keep a daemon from starting. Only a higher
+/// version replaces it there.
+fn restore(before: &ConfigText, rejected_version: u64) -> Result<(), Failure> {
+    let mut text = before.clone();
+    text.raise_version(rejected_version).map_err(Failure::new)?;
+    pmxcfs::write(DRAFT, text.as_str())?;
+    Ok(activate_draft()?)
+}
+
+fn unknown(reason: impl ToString) -> ClientError {
+    ClientError::Daemon(Error::new(ErrorKind::OutcomeUnknown, reason.to_string()))
+}
+
+/// A lock of pmxcfs is a directory. If its holder dies, it can be taken after two minutes.
+struct FileLock;
+
+impl FileLock {
+    fn acquire() -> Result<Self, Failure> {
+        pmxcfs::change(&["mkdir", "--parents", LOCKS])?;
+        let until = Instant::now() + LOCK_WAIT_MAX;
+        loop {
+            match pmxcfs::change(&["mkdir", LOCK]) {
+                Ok(()) => return Ok(Self),
+                Err(AccessError::Failed(error)) if error.ends_with("File exists") => {}
+                Err(error) => return Err(error.into()),
+            }
+            if Instant::now() >= until {
+                return Err(Failure::new(format_args!(
+                    "another command holds the lock on {PATH}, so nothing has changed: try again. \
+                     If that command was killed, its lock expires after two minutes"
+                )));
+            }
+            // A time of zero asks pmxcfs to release the lock if it has expired. The call itself
+            // always fails.
+            drop(pmxcfs::change(&["touch", "--no-create", "--date=@0", LOCK]));
+            thread::sleep(RETRY_INTERVAL);
+        }
+    }
+}
+
+impl Drop for FileLock {
+    fn drop(&mut self) {
+        if let Err(error) = pmxcfs::change(&["rmdir", LOCK]) {
+            say(&format!(
+                "warning: {PATH} stays locked for two minutes: {error}"
+            ));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_that_pvecm_would_misread_are_found() {
+        let good = "# a b c\nnodelist {\nnode {\nname: a # first\n}\n\nnode {\n}\n}\ntotem {\n";
+        assert_eq!(unreadable_line(good), None);
+        for line in [
+            "name: a b",
+            "token:5",
+            "token : 5",
+            "interface{",
+            "name: #1",
+        ] {
+            assert_eq!(unreadable_line(&format!("{good}  {line}\n")), Some(line));
+        }
+        assert_eq!(
+            unreadable_line(&format!("{good}}}\ntotem {{\n")),
+            Some("totem {")
+        );
+    }
+}
