@@ -154,6 +154,10 @@ causes! {
     LocksBlocked "locks_blocked" => Other
     /// A client does not read the messages of its group.
     ClientHung "client_hung" => Other
+    /// The pmxcfs of a member is not connected, or does not serve its files.
+    PmxcfsDown "pmxcfs_down" => Other
+    /// A node's file is not a copy of `/etc/pve/corosync.conf`.
+    ProxmoxFile "proxmox_file" => Other
     /// A client was disconnected.
     ClientDropped "client_dropped" => Other
     /// A clock was stepped.

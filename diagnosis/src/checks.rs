@@ -38,6 +38,7 @@ pub(crate) fn all(
     host::check(timeline, &mut found);
     timeouts::check(timeline, incidents, &mut found);
     takeover(timeline, &mut found);
+    proxmox::check(timeline, &mut found);
     found.finish(&timeline.names)
 }
 
@@ -100,5 +101,6 @@ pub(crate) fn no_daemon(timeline: &Timeline<'_>, daemon: &NoDaemon) -> Vec<Findi
     if let Some(event) = timeline.local.events.last() {
         problem.evidence = vec![format!("its last event: {}", printable(&event.text))];
     }
+    proxmox::correct_start_advice(timeline, &mut found);
     found.0
 }

@@ -1,6 +1,6 @@
 //! The input of a diagnosis: everything that one node could collect.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::Members;
 
@@ -18,14 +18,43 @@ pub struct Facts {
     /// Settings of this node with which sbd would not do its job at the next failure. Each says
     /// what to do.
     pub sbd_hazards: Vec<String>,
-    /// Proxmox manages HA resources, so its watchdog is armed.
-    pub has_proxmox_ha: bool,
+    /// `None` unless this node runs Proxmox VE.
+    pub proxmox: Option<Proxmox>,
     /// The next start of the service on this node would run the other daemon.
     pub is_other_daemon_selected: bool,
     /// sbd is in use, and Pacemaker's `fence-reaction` is not `panic`.
     pub lacks_fence_reaction: bool,
     /// The original corosync runs here. `members` then has what it tells its clients.
     pub original: Option<Original>,
+}
+
+/// What this node shows of Proxmox VE. Each part is `None` if it was not found out.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Proxmox {
+    /// Whether it manages HA resources. Only then does its watchdog reset nodes.
+    pub has_ha_resources: Option<bool>,
+    /// The nodes whose pmxcfs is in its process group.
+    pub pmxcfs_members: Option<BTreeSet<u32>>,
+    /// `/etc/pve/corosync.conf`, compared with this node's copy.
+    pub cluster_file: Option<ClusterFile>,
+}
+
+/// The state of `/etc/pve/corosync.conf`.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum ClusterFile {
+    /// The copy has the same bytes.
+    Copied,
+    /// The copy differs. A version is `None` if that file is missing, or has a syntax error.
+    Differs {
+        /// The `config_version` of the original.
+        original: Option<u64>,
+        /// That of the copy.
+        copy: Option<u64>,
+    },
+    /// Reading it has not ended in time.
+    Hung,
+    /// Reading it has failed in this way.
+    Unreadable(String),
 }
 
 /// What is special about the original corosync.

@@ -38,7 +38,10 @@ use serde::Serialize;
 pub use crate::{
     cause::Cause,
     checks::proxmox,
-    facts::{Facts, Fencing, NoDaemon, Original, Pacemaker, PacemakerNode, ResourceStart},
+    facts::{
+        ClusterFile, Facts, Fencing, NoDaemon, Original, Pacemaker, PacemakerNode, Proxmox,
+        ResourceStart,
+    },
     problem::{
         Action, Effect, EffectKind, Finding, Incident, Measure, Nodes, Problem, Remedy, Severity,
     },

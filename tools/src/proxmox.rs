@@ -9,6 +9,8 @@ pub(crate) mod pmxcfs;
 
 use std::{path::Path, time::Duration};
 
+use diagnosis::{ClusterFile, Proxmox};
+
 pub(crate) use self::ha_manager::HaManager;
 use crate::local_daemon::Daemon;
 
@@ -24,6 +26,24 @@ pub(crate) fn is_installed() -> bool {
 /// Whether Proxmox uses this daemon, and not another instance on the machine.
 pub(crate) fn uses(daemon: &Daemon) -> bool {
     daemon.is_the_systems() && is_installed()
+}
+
+/// What `doctor` needs to know.
+pub(crate) fn facts(daemon: &Daemon) -> Proxmox {
+    let mut facts = Proxmox {
+        // The groups cannot be listed while a ring forms.
+        pmxcfs_members: pmxcfs::members(&daemon.within(2)).ok(),
+        ..Proxmox::default()
+    };
+    // Other users cannot read the files, and would report that as a fault.
+    if rustix::process::geteuid().is_root() {
+        let file = cluster_file::compare();
+        if matches!(file, ClusterFile::Copied | ClusterFile::Differs { .. }) {
+            facts.has_ha_resources = HaManager::has_resources().ok();
+        }
+        facts.cluster_file = Some(file);
+    }
+    facts
 }
 
 /// Why the ring must not wait so long for a paused node.

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use api::{Check, Host, NodeState};
 
-use super::{config::RESTART, found::Found};
+use super::{config::RESTART, found::Found, proxmox};
 use crate::{
     cause::Cause,
     problem::{Action::*, Measure, Severity::*},
@@ -89,6 +89,10 @@ fn disk(node: u32, host: &Host, found: &mut Found) {
 
 fn hung_clients(state: &NodeState, found: &mut Found) {
     for client in &state.host.hung_clients {
+        if proxmox::is_pmxcfs(client) {
+            proxmox::hung(state.node, client, found);
+            continue;
+        }
         let check = format!(
             "ps -o pid,stat,wchan,cmd {}; other members of its group may be waiting for it",
             client.pid

@@ -1,6 +1,16 @@
 //! Checks a cluster of Proxmox VE: its file system, its configuration file, and its watchdog.
 
+use std::time::Duration;
+
 use api::HungClient;
+
+use super::found::Found;
+use crate::{
+    cause::Cause,
+    facts::{ClusterFile, Proxmox},
+    problem::{Action::*, Finding, Severity::*},
+    timeline::Timeline,
+};
 
 /// The file that pmxcfs copies to `/etc/corosync` on each node.
 pub const CLUSTER_FILE: &str = "/etc/pve/corosync.conf";
@@ -10,4 +20,211 @@ pub const NODE_FILE: &str = "/etc/corosync/corosync.conf";
 /// Whether a client is Proxmox' cluster file system. Any user can give a process that name.
 pub fn is_pmxcfs(client: &HungClient) -> bool {
     client.program == "pmxcfs" && client.uid == 0
+}
+
+/// A node can go 45 s without a write to `/etc/pve` before its watchdog is at risk. The rest of
+/// that time is for the synchronisation of pmxcfs, and for a second failure.
+const FAILOVER_MAX: Duration = Duration::from_secs(30);
+
+/// pmxcfs does not react to SIGTERM while it hangs, and each second counts.
+const RESTART_PMXCFS: &str = "systemctl kill --signal=KILL pve-cluster; systemctl restart \
+    pve-cluster; if the process survives that: systemctl stop corosync, although the node is then \
+    reset if it runs HA guests";
+
+/// A failover that would come near Proxmox' watchdog, and the settings that avoid that.
+#[derive(Clone, Copy, Debug)]
+pub struct SlowFailover {
+    time: Duration,
+    nodes: usize,
+}
+
+impl SlowFailover {
+    /// `time`: how long the loss of one of these nodes stalls the others. `None` if that is safe.
+    pub fn of(time: Duration, nodes: usize) -> Option<Self> {
+        (time > FAILOVER_MAX).then_some(Self { time, nodes })
+    }
+
+    /// What can happen.
+    pub fn risk(self) -> String {
+        format!(
+            "after the loss of a node, /etc/pve blocks on all others for about {} s, and Proxmox' \
+             watchdog can reset the nodes with HA resources from 45 s on",
+            self.time.as_secs()
+        )
+    }
+
+    /// What to do. Both daemons know these keys, so the advice also holds for a takeover and its
+    /// rollback.
+    pub fn remedy(self) -> String {
+        format!(
+            "in the section totem of {CLUSTER_FILE}, set token_coefficient: {}, remove any token, \
+             consensus and peer_timeout, and raise config_version",
+            self.safe_coefficient_ms()
+        )
+    }
+
+    /// Proxmox gives new clusters 125.
+    const fn safe_coefficient_ms(self) -> u64 {
+        if self.nodes <= 64 { 125 } else { 50 }
+    }
+}
+
+/// Adds the findings about Proxmox, and corrects the advice of those before them.
+pub(super) fn check(timeline: &Timeline<'_>, found: &mut Found) {
+    let Some(proxmox) = &timeline.facts.proxmox else {
+        return;
+    };
+    correct_advice(found);
+    absent_members(timeline, proxmox, found);
+    cluster_file(timeline, proxmox, found);
+    watchdog(timeline, proxmox, found);
+}
+
+/// The finding for a pmxcfs that does not read its messages.
+pub(super) fn hung(node: u32, client: &HungClient, found: &mut Found) {
+    let text = format!(
+        "{client}: once any pmxcfs joins or leaves, /etc/pve blocks on all nodes, and those with \
+         HA resources are reset a minute later"
+    );
+    found
+        .add(Critical, Cause::ClientHung, [node], text)
+        .remedy_there(FixClient, RESTART_PMXCFS);
+}
+
+/// The general advice edits a node's own file, which pmxcfs would overwrite, or uses commands that
+/// are refused here.
+fn correct_advice(found: &mut Found) {
+    for Finding { problem, .. } in &mut found.0 {
+        let fix = match problem.cause {
+            Cause::BadFile | Cause::FileDiffers | Cause::ConfigDiffers => format!(
+                "make sure that {CLUSTER_FILE} is correct, and raise its config_version above that \
+                 of {NODE_FILE} on every node: pmxcfs then copies and applies it"
+            ),
+            Cause::NextFile => "move that file away: Proxmox writes only corosync.conf".to_owned(),
+            Cause::StillListed => {
+                "if it has left the cluster for good: pvecm delnode NAME".to_owned()
+            }
+            Cause::TooFewVoters => "add a node with pvecm add, or a quorum device".to_owned(),
+            _ => continue,
+        };
+        problem.remedy(Configure, fix);
+    }
+}
+
+/// Without its daemon, a node can neither change the original nor get a new copy of it.
+pub(super) fn correct_start_advice(timeline: &Timeline<'_>, found: &mut Found) {
+    for Finding { problem, .. } in &mut found.0 {
+        if timeline.facts.proxmox.is_some() && problem.cause == Cause::BadFile {
+            let fix = format!(
+                "corosync -t shows the line: fix it in {NODE_FILE}, then: systemctl start \
+                 corosync; with quorum, fix it in {CLUSTER_FILE}, too, and raise config_version there"
+            );
+            problem.remedy(Configure, fix);
+        }
+    }
+}
+
+fn absent_members(timeline: &Timeline<'_>, proxmox: &Proxmox, found: &mut Found) {
+    let Some(members) = &proxmox.pmxcfs_members else {
+        return;
+    };
+    for &node in &timeline.local.view.members {
+        if !members.contains(&node) {
+            let text = "pmxcfs is not connected to the daemon, so /etc/pve cannot be written there";
+            let check =
+                "systemctl status pve-cluster; after a restart, it needs up to 7 s to connect";
+            found
+                .add(Critical, Cause::PmxcfsDown, [node], text)
+                .remedy_there(Investigate, check);
+        }
+    }
+}
+
+fn cluster_file(timeline: &Timeline<'_>, proxmox: &Proxmox, found: &mut Found) {
+    let local = timeline.local;
+    let node = [local.node];
+    let in_use = &local.host.config.file;
+    if in_use != NODE_FILE {
+        let text =
+            format!("the daemon reads {in_use}, so it misses every change that Proxmox makes");
+        let fix =
+            format!("put its settings into {CLUSTER_FILE}, move it away, and restart corosync");
+        found
+            .add(Warning, Cause::ProxmoxFile, node, text)
+            .remedy(Configure, fix);
+    }
+    match &proxmox.cluster_file {
+        None | Some(ClusterFile::Copied) => {}
+        Some(ClusterFile::Hung) => {
+            found
+                .add(
+                    Critical,
+                    Cause::PmxcfsDown,
+                    node,
+                    "/etc/pve does not answer",
+                )
+                .remedy(Investigate, "ps -L -o pid,stat,wchan,cmd -C pmxcfs");
+        }
+        Some(ClusterFile::Unreadable(error)) => {
+            found
+                .add(
+                    Critical,
+                    Cause::PmxcfsDown,
+                    node,
+                    format!("cannot read {CLUSTER_FILE}: {error}"),
+                )
+                .remedy(Investigate, "systemctl status pve-cluster");
+        }
+        Some(ClusterFile::Differs { original, copy }) => {
+            let text = match (original, copy) {
+                (Some(original), Some(copy)) if original < copy => format!(
+                    "{NODE_FILE} has config_version {copy}, but its original {CLUSTER_FILE} only \
+                     {original}: pmxcfs does not replace the copy, so edits and joins have no effect"
+                ),
+                _ => format!("{NODE_FILE} differs from its original, {CLUSTER_FILE}"),
+            };
+            let highest = original
+                .max(copy)
+                .unwrap_or(0)
+                .max(local.host.config.version);
+            let fix = format!(
+                "diff {CLUSTER_FILE} {NODE_FILE}; put the settings that you want into the first, \
+                 with config_version {}",
+                highest.saturating_add(1)
+            );
+            found
+                .add(Warning, Cause::ProxmoxFile, node, text)
+                .remedy(Configure, fix);
+        }
+    }
+}
+
+fn watchdog(timeline: &Timeline<'_>, proxmox: &Proxmox, found: &mut Found) {
+    let ring = &timeline.local.ring;
+    let time = Duration::from_millis(ring.peer_timeout_ms.max(ring.token_timeout_ms));
+    if let Some(slow) = SlowFailover::of(time, timeline.local.nodes.len()) {
+        let severity = if proxmox.has_ha_resources == Some(true) {
+            Warning
+        } else {
+            Note
+        };
+        found
+            .add(severity, Cause::ProxmoxWatchdog, [], slow.risk())
+            .remedy(Configure, slow.remedy());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_proposed_setting_is_safe_for_each_size() {
+        for nodes in 2..=128 {
+            let slow = SlowFailover::of(Duration::from_secs(50), nodes).unwrap();
+            let token_ms = 3_000 + (nodes as u64 - 2) * slow.safe_coefficient_ms();
+            let with_consensus = Duration::from_millis(token_ms * 22 / 10);
+            assert!(SlowFailover::of(with_consensus, nodes).is_none(), "{nodes}");
+        }
+    }
 }

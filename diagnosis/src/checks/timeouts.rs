@@ -2,7 +2,7 @@
 
 use api::NodeState;
 
-use super::found::Found;
+use super::{found::Found, proxmox::CLUSTER_FILE};
 use crate::{
     cause::Cause,
     problem::{Action::Configure, EffectKind, Incident, Measure, Severity::*},
@@ -20,27 +20,10 @@ const TIMEOUT_MAX: Delta = Delta::seconds(600);
 /// A longer interruption is an outage, which no timeout should hide.
 pub(crate) const INTERRUPTION_MAX: Delta = Delta::seconds(30);
 
-/// Proxmox resets a node that has not renewed its lock for 60 s. It tries every 10 s, and its file
-/// system needs some seconds after a change of the ring.
-const PROXMOX_FAILOVER_MAX: Delta = Delta::seconds(45);
-
 /// Proposes a longer timeout if the network needs it, or a shorter one if that would have been
 /// safe.
 pub(super) fn check(timeline: &Timeline<'_>, incidents: &[Incident], found: &mut Found) {
     let local = timeline.local;
-    let failover = timeline
-        .timeout
-        .max(Delta::millis(local.ring.token_timeout_ms));
-    if timeline.facts.has_proxmox_ha && failover > PROXMOX_FAILOVER_MAX {
-        let text = format!(
-            "after the loss of a node, no messages are delivered for about {failover}, and \
-             Proxmox's watchdog resets all nodes with HA resources after 50 to 60 s of that"
-        );
-        let fix = "lower totem.token or totem.token_coefficient in /etc/pve/corosync.conf";
-        found
-            .add(Warning, Cause::ProxmoxWatchdog, [], text)
-            .remedy(Configure, fix);
-    }
     let rtt_us = timeline
         .states()
         .flat_map(NodeState::links)
@@ -128,7 +111,9 @@ fn faster_failover(timeline: &Timeline<'_>, incidents: &[Incident], found: &mut 
 /// The command that raises the failure timeout of all nodes to this time, or a little more.
 pub(crate) fn set_timeout(timeline: &Timeline<'_>, timeout: Delta) -> String {
     let ms = timeout.round_up(500).min(TIMEOUT_MAX).as_millis();
-    if timeline.facts.original.is_some() {
+    if timeline.facts.original.is_some() && timeline.facts.proxmox.is_some() {
+        format!("set totem.token to {ms} in {CLUSTER_FILE}, and raise its config_version")
+    } else if timeline.facts.original.is_some() {
         format!("set totem.token to {ms} on all nodes, then: corosync-cfgtool -R")
     } else if timeline.local.ring.is_compatible {
         format!("corosyncctl config set totem.peer_timeout {ms}")

@@ -34,6 +34,18 @@ pub(super) enum Scope<'a> {
 const EVENTS_MS: u64 = 7 * 24 * 3_600 * 1_000;
 
 pub(super) fn gather(daemon: &Daemon, scope: Scope<'_>) -> Result<Facts, Failure> {
+    let mut facts = of_cluster(daemon, scope)?;
+    if proxmox::uses(daemon) {
+        facts.proxmox = Some(match scope {
+            Scope::Everything if facts.no_daemon.is_none() => proxmox::facts(daemon),
+            // The advice differs there, even if nothing more is known.
+            _ => diagnosis::Proxmox::default(),
+        });
+    }
+    Ok(facts)
+}
+
+fn of_cluster(daemon: &Daemon, scope: Scope<'_>) -> Result<Facts, Failure> {
     let client = daemon.admin();
     let unix_ms = |time: Timestamp| u64::try_from(time.as_millisecond()).unwrap_or(0);
     match scope {
@@ -92,8 +104,6 @@ fn add_machine(daemon: &Daemon, facts: &mut Facts) {
     let local = &facts.members.local;
     facts.sbd_hazards = [watchdog::hazards(daemon), objections_of_sbd(daemon, facts)].concat();
     facts.lacks_fence_reaction = watchdog::lacks_fence_reaction(daemon);
-    facts.has_proxmox_ha =
-        proxmox::uses(daemon) && proxmox::HaManager::has_resources().unwrap_or(true);
     if daemon.is_the_systems() {
         // Both are empty without the package or without systemd.
         let ask = |words: &[&str]| program::run(words).unwrap_or_default();

@@ -6,12 +6,14 @@
 
 use std::{
     collections::BTreeSet,
+    path::Path,
     thread,
     time::{Duration, Instant},
 };
 
 use config::edit::ConfigText;
 use corosync_client::admin::{ClientError, Command, Error, ErrorKind};
+use diagnosis::{ClusterFile, proxmox::NODE_FILE};
 
 use super::{
     OWNS_NODES,
@@ -37,6 +39,25 @@ pub(crate) fn read() -> Result<String, Failure> {
             "there is no {PATH}: see `systemctl status pve-cluster`"
         ))
     })
+}
+
+/// Compares the file with this node's copy.
+pub(super) fn compare() -> ClusterFile {
+    let original = match pmxcfs::read(PATH) {
+        Ok(Some(text)) => text,
+        Ok(None) => return ClusterFile::Unreadable("it does not exist".to_owned()),
+        Err(AccessError::Failed(error)) => return ClusterFile::Unreadable(error),
+        Err(AccessError::Hung(_)) => return ClusterFile::Hung,
+    };
+    let copy = config::text_of(Path::new(NODE_FILE)).ok();
+    if copy.as_ref() == Some(&original) {
+        return ClusterFile::Copied;
+    }
+    let version = |text: &str| Some(ConfigText::new(text, Path::new(PATH)).ok()?.version());
+    ClusterFile::Differs {
+        original: version(&original),
+        copy: copy.as_deref().and_then(version),
+    }
 }
 
 /// Why Proxmox could not work with this change.
