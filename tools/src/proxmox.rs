@@ -6,6 +6,7 @@
 pub(crate) mod cluster_file;
 mod ha_manager;
 pub(crate) mod pmxcfs;
+pub(crate) mod ssh;
 
 use std::{path::Path, time::Duration};
 

@@ -117,10 +117,13 @@ impl Cluster {
     fn lead(&mut self, target: Implementation, options: &Takeover) -> Result<Outcome, Failure> {
         let states = self.ask(Request::State);
         if let Some(names) = self.lost() {
-            let text = format!(
+            let mut text = format!(
                 "cannot reach corosync-rs on {names}; its package must be installed on all nodes, \
                  and \"ssh root@NODE\" must work from here without a prompt"
             );
+            if proxmox::is_installed() {
+                text += ". A login also needs a working /etc/pve on that node";
+            }
             return Err(Failure::new(text));
         }
         if states

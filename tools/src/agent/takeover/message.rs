@@ -90,6 +90,8 @@ pub(crate) struct Host {
     pub(crate) name: String,
     /// Where SSH reaches it.
     pub(crate) address: String,
+    /// What else `ssh` needs for it.
+    pub(crate) ssh_options: Vec<String>,
 }
 
 /// A node's daemon.

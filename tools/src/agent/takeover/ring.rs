@@ -11,6 +11,7 @@ use crate::{
     local_daemon::{Daemon, eviction_time},
     node_list,
     program::run,
+    proxmox::{self, ssh},
 };
 
 const ANSWER_SECONDS: u32 = 2;
@@ -107,7 +108,17 @@ pub(super) fn hosts() -> Result<Vec<Host>, Failure> {
             id,
             name: name.to_owned(),
             address: address.to_owned(),
+            ssh_options: Vec::new(),
         });
+    }
+    if proxmox::is_installed() {
+        let members = ssh::MemberList::read()?;
+        for host in &mut hosts {
+            host.ssh_options = ssh::options(&host.name)?;
+            if let Some(address) = members.address(&host.name) {
+                host.address = address.to_string();
+            }
+        }
     }
     hosts.sort_by_key(|host| host.id != local);
     if hosts.first().is_none_or(|host| host.id != local) {

@@ -58,11 +58,12 @@ impl Node {
             None => command.args(["-c", &start]),
             // ssh joins the words, and the remote user's shell, which may be another one, splits
             // them again.
-            Some(host) => {
-                command
-                    .args(SSH)
-                    .args([&host.address, "sh", "-c", &format!("'{start}'")])
-            }
+            Some(host) => command.args(&host.ssh_options).args(SSH).args([
+                &host.address,
+                "sh",
+                "-c",
+                &format!("'{start}'"),
+            ]),
         };
         let mut child = command
             .stdin(Stdio::piped())
