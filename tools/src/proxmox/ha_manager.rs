@@ -31,6 +31,11 @@ impl HaManager<'_> {
         Ok(resources.is_some_and(|text| !text.trim().is_empty()))
     }
 
+    /// That is possible since pve-ha-manager 5.1.3.
+    pub(crate) fn can_be_disarmed(&self) -> Result<bool, Failure> {
+        self.shows("fencing ")
+    }
+
     /// Returns whether it was armed. Versions that cannot be disarmed do not show this state, and a
     /// minute is enough for a takeover without failures.
     pub(crate) fn disarm(&self) -> Result<bool, Failure> {

@@ -4,14 +4,17 @@ use std::{collections::BTreeSet, fs, path::Path, time::Duration};
 
 use config::{edit::ConfigText, unit::UnitFile};
 use corosync_client::votequorum::InfoFlags;
+use diagnosis::proxmox::SlowFailover;
 use sha2::{Digest as _, Sha256};
 
 use super::{Finding, Implementation, State, plan::Plan, ring};
 use crate::{
     Failure,
     agent::unit::{COROSYNC, PACEMAKER},
+    local_daemon::{Daemon, eviction_time},
     node_list, pacemaker,
     program::{self, poll},
+    proxmox::{self, HaManager, pmxcfs},
     watchdog,
 };
 
@@ -40,6 +43,7 @@ pub(super) fn run(target: Implementation, nodes: usize) -> Result<Vec<Finding>, 
     checks.quorum()?;
     checks.machine()?;
     checks.files()?;
+    checks.proxmox()?;
     if target == Implementation::Corosync {
         checks.rights();
     }
@@ -63,7 +67,12 @@ pub(crate) fn preview(is_whole: bool) -> Vec<String> {
         let objection = cib.objection_to_maintenance();
         checks.findings.extend(objection.map(Finding::Fault));
     }
-    for check in [Checks::quorum, Checks::files, Checks::machine] {
+    for check in [
+        Checks::quorum,
+        Checks::files,
+        Checks::machine,
+        Checks::proxmox,
+    ] {
         if let Err(failure) = check(&mut checks) {
             checks.fault(failure.message);
         }
@@ -103,6 +112,29 @@ impl Checks {
         }
         self.findings
             .extend(cib.objection_to_maintenance().map(Finding::Fault));
+        Ok(())
+    }
+
+    fn proxmox(&mut self) -> Result<(), Failure> {
+        if !proxmox::is_installed() {
+            return Ok(());
+        }
+        let daemon = Daemon::default();
+        let local = daemon.cfg()?.local_get()?;
+        pmxcfs::check_joined(&daemon, [local])?;
+        let has_resources = HaManager::has_resources()?;
+        let cmap = daemon.cmap()?;
+        let nodes = node_list::nodes(&cmap)?.len();
+        let Some(slow) = SlowFailover::of(eviction_time(&cmap), nodes) else {
+            return Ok(());
+        };
+        let text = format!("{}: {}", slow.risk(), slow.remedy());
+        // corosync needs about as long to form its first ring, and any takeover may roll back.
+        if has_resources && !HaManager::of_this_machine().can_be_disarmed()? {
+            self.fault(text);
+        } else {
+            self.findings.push(Finding::Note(text));
+        }
         Ok(())
     }
 
