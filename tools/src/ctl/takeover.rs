@@ -22,6 +22,7 @@ use crate::{
     Failure,
     agent::takeover::{Finding, Implementation, Reply, Request, State, start_time},
     pacemaker::HOW_TO_END,
+    proxmox,
 };
 
 #[derive(Args, Debug)]
@@ -178,11 +179,7 @@ impl Cluster {
             return Ok(Outcome::new(Exit::Unfinished, "unfinished", text));
         };
         if let Err(reason) = self.resume() {
-            let text = format!(
-                "the cluster runs {daemon}, but pacemaker stays in maintenance mode, because \
-                 {reason}.\nThe nodes continue on their own, and fence a missing node where that \
-                 is safe: see journalctl -u corosync-takeover.\n{HOW_TO_END}"
-            );
+            let text = format!("the cluster runs {daemon}, but {}", not_resumed(&reason));
             return Ok(Outcome::new(Exit::Unfinished, "unfinished", text));
         }
         self.order(Request::Finish, "finished");
@@ -391,6 +388,21 @@ impl Cluster {
             .collect();
         (!names.is_empty()).then(|| names.join(", "))
     }
+}
+
+/// What is left to do if the cluster manager could not be resumed.
+fn not_resumed(reason: &str) -> String {
+    if proxmox::is_installed() {
+        return format!(
+            "/etc/pve may still be read-only and the HA manager disarmed, because {reason}.\nThe \
+             nodes continue on their own: see journalctl -u corosync-takeover."
+        );
+    }
+    format!(
+        "pacemaker stays in maintenance mode, because {reason}.\nThe nodes continue on their own, \
+         and fence a missing node where that is safe: see journalctl -u corosync-takeover.\n\
+         {HOW_TO_END}"
+    )
 }
 
 /// The reply of a node.

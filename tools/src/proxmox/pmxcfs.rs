@@ -8,7 +8,16 @@
 //! and leaves, and then beta joins and writes alone, the writes of one of them are lost. A command
 //! that stops daemons has to rule that out.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::BTreeSet,
+    thread,
+    time::{Duration, Instant},
+};
+
+use rustix::{
+    io::Errno,
+    mount::{MountFlags, mount_remount},
+};
 
 use crate::{Failure, join, local_daemon::Daemon, program::Program};
 
@@ -38,6 +47,8 @@ pub(crate) const RECONNECT_MAX: Duration = Duration::from_secs(15);
 const READ_MAX: Duration = Duration::from_secs(3);
 /// A write waits for the ring, and for a synchronisation that is under way.
 const WRITE_MAX: Duration = Duration::from_secs(30);
+/// How long to try to block writes. Other nodes have already done so, and their watchdogs may run.
+const BLOCK_MAX: Duration = Duration::from_secs(5);
 
 /// The content of a file. `None` if it does not exist, which is also so while pmxcfs is stopped.
 pub(super) fn read(path: &str) -> Result<Option<String>, AccessError> {
@@ -109,6 +120,50 @@ pub(crate) fn check_synchronised(local: u32) -> Result<(), Failure> {
         return Err(hung.into());
     }
     Ok(change(&["rmdir", &probe])?)
+}
+
+/// Makes `/etc/pve` read-only on this node, until [`allow_writes`] or a restart of pmxcfs. When this
+/// returns, no write is under way.
+pub(crate) fn block_writes() -> Result<(), Failure> {
+    // The kernel refuses during each write, so a busy writer leaves only short chances.
+    let until = Instant::now() + BLOCK_MAX;
+    loop {
+        match remount(MountFlags::RDONLY) {
+            Ok(()) => return Ok(()),
+            Err(Errno::BUSY) if Instant::now() < until => thread::sleep(Duration::from_millis(1)),
+            Err(Errno::BUSY) => {
+                return Err(Failure::new(
+                    "a program, such as an editor, keeps a file in /etc/pve open for writing: \
+                     `fuser -vm /etc/pve` shows it",
+                ));
+            }
+            Err(error) => {
+                return Err(Failure::new(format_args!(
+                    "cannot make /etc/pve read-only: {error}"
+                )));
+            }
+        }
+    }
+}
+
+/// Undoes [`block_writes`].
+pub(crate) fn allow_writes() -> Result<(), Failure> {
+    match remount(MountFlags::empty()) {
+        // It is not mounted, and the next pmxcfs will mount it writable.
+        Ok(()) | Err(Errno::INVAL) => Ok(()),
+        Err(error) => Err(Failure::new(format_args!(
+            "cannot make /etc/pve writable again: {error}; run `systemctl restart pve-cluster`"
+        ))),
+    }
+}
+
+/// The kernel does not ask pmxcfs for this, so it cannot hang.
+fn remount(flags: MountFlags) -> Result<(), Errno> {
+    mount_remount(
+        "/etc/pve",
+        flags | MountFlags::NOSUID | MountFlags::NODEV,
+        "",
+    )
 }
 
 fn access(words: &[&str], input: &str, limit: Duration) -> Result<String, AccessError> {

@@ -13,7 +13,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Implementation, Reply, State, leader_lease, plan::Plan, ring};
+use super::{
+    Implementation, Reply, State, leader_lease,
+    plan::{Plan, resume_pmxcfs},
+    ring,
+};
 use crate::{
     Failure,
     agent::unit::{COROSYNC, PACEMAKER},
@@ -90,7 +94,8 @@ impl Follower {
         // If pacemaker has never stopped, or has started at a boot, this node has nothing left to
         // decide.
         if !is_stable && plan.may_switch() && !PACEMAKER.is_active()? {
-            return Ok(());
+            // Proxmox' watchdog may be armed, and would not wait so long.
+            return resume_pmxcfs();
         }
         plan.resume()?;
         plan.restore()?;

@@ -56,11 +56,11 @@ pub(crate) enum Request {
     Maintain,
     /// Remember pacemaker's tickets and attributes.
     Save,
-    /// Stop pacemaker.
+    /// Stop pacemaker, and make `/etc/pve` read-only.
     Suspend,
     /// Stop the daemon, and start this one.
     Switch(Implementation),
-    /// Start pacemaker.
+    /// Start pacemaker, and make `/etc/pve` writable.
     Resume,
     /// Give it the tickets and attributes back. Fails until it has them.
     Restore,

@@ -14,8 +14,8 @@ use crate::{
     },
     node_list,
     pacemaker::{Ending, Maintenance},
-    program::run,
-    proxmox::HaManager,
+    program::{poll, run},
+    proxmox::{self, HaManager, pmxcfs},
 };
 
 /// A takeover that has begun.
@@ -108,6 +108,11 @@ impl Plan {
     }
 
     pub(super) fn suspend(&mut self) -> Result<(), Failure> {
+        // The daemons do not stop at the same moment, and the pmxcfs that has missed the last
+        // writes may be the first to reconnect.
+        if proxmox::is_installed() {
+            pmxcfs::block_writes()?;
+        }
         if self.maintenance.is_none() {
             return Ok(());
         }
@@ -135,6 +140,13 @@ impl Plan {
         select(daemon)?;
         if ring::running()? == Some(daemon) {
             return Ok(());
+        }
+        // Writes are allowed again if the leader has paused, or the node has rebooted. It is too late
+        // to refuse: the other nodes may have switched.
+        if proxmox::is_installed()
+            && let Err(failure) = pmxcfs::block_writes()
+        {
+            failure.tell();
         }
         self.stop_daemon()?;
         // Each daemon would misread the other one's files.
@@ -174,6 +186,7 @@ impl Plan {
     }
 
     pub(super) fn resume(&mut self) -> Result<(), Failure> {
+        resume_pmxcfs()?;
         if !self.is_suspended {
             return Ok(());
         }
@@ -224,6 +237,9 @@ impl Plan {
         if let Some(daemon) = ring::running()? {
             select(daemon)?;
         }
+        if proxmox::is_installed() {
+            pmxcfs::allow_writes()?;
+        }
         journal::remove(AT_BOOT)?;
         // The follower ends when the journal is gone.
         journal::remove(JOURNAL)?;
@@ -242,6 +258,22 @@ pub(crate) fn keeps_sbd_running() -> bool {
         return false;
     };
     plan.is_suspended && plan.needs_sbd() && PACEMAKER.is_inactive().unwrap_or(false)
+}
+
+/// Allows writes to `/etc/pve` again, once the pmxcfs of all members have met. Until then, this one
+/// may lack the latest data.
+pub(super) fn resume_pmxcfs() -> Result<(), Failure> {
+    if !proxmox::is_installed() {
+        return Ok(());
+    }
+    let members = ring::quorate_members().ok_or_else(|| Failure::new("there is no quorum"))?;
+    // One that stays away has failed, and the others must not be reset for it.
+    if let Err(failure) = poll(pmxcfs::RECONNECT_MAX, || {
+        pmxcfs::check_joined(&ring::daemon(), members.clone())
+    }) {
+        failure.tell();
+    }
+    pmxcfs::allow_writes()
 }
 
 /// Selects a daemon for the next start, and leaves the running one alone.

@@ -64,7 +64,7 @@ pub(super) fn state() -> Result<State, Failure> {
 }
 
 /// `None` without quorum, or without an answer.
-fn quorate_members() -> Option<BTreeSet<u32>> {
+pub(super) fn quorate_members() -> Option<BTreeSet<u32>> {
     let client = daemon().quorum().ok()?;
     client.track_start(quorum::TrackFlags::CURRENT).ok()?;
     loop {
