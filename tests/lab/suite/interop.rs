@@ -2,6 +2,7 @@
 
 use lab::sandbox::Test;
 
+mod concurrent_reloads;
 mod crmsh;
 mod debian;
 mod differential;
@@ -11,7 +12,6 @@ mod notifyd;
 mod pacemaker;
 mod package;
 mod pcs;
-mod proxmox;
 mod qdevice;
 mod rolling_restart;
 mod runbooks;
@@ -22,6 +22,7 @@ mod tools;
 
 pub(crate) fn tests() -> Vec<Test> {
     [
+        concurrent_reloads::tests(),
         crmsh::tests(),
         debian::tests(),
         differential::tests(),
@@ -31,7 +32,6 @@ pub(crate) fn tests() -> Vec<Test> {
         pacemaker::tests(),
         package::tests(),
         pcs::tests(),
-        proxmox::tests(),
         qdevice::tests(),
         rolling_restart::tests(),
         runbooks::tests(),

@@ -1,6 +1,6 @@
-//! Configuration files in the form that Proxmox gives them, reloaded by all nodes at the same moment.
-//! Proxmox itself reloads on one node only: see `system::operations::reload`. They run on our daemon, or
-//! with `DEBIAN_COROSYNC=1` in the environment on Debian's corosync, which checks the test itself.
+//! All nodes get a new file and reload at the same moment, as under a configuration management
+//! tool. This runs on our daemon, or with `DEBIAN_COROSYNC=1` in the environment on Debian's
+//! corosync, which checks the test itself.
 
 use std::{env, time::Duration};
 
@@ -13,10 +13,10 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
     ]
 }
 
-/// `PROXMOX_CHANGES` sets the number of changes.
+/// `RELOAD_CHANGES` sets the number of changes.
 fn a_hundred_changes_that_all_nodes_ask_for_at_once_are_applied_everywhere() {
     let changes =
-        env::var("PROXMOX_CHANGES").map_or(100, |text| text.parse().expect("a number of changes"));
+        env::var("RELOAD_CHANGES").map_or(100, |text| text.parse().expect("a number of changes"));
     let mut machines = Containers::boot(3, 1, &[]);
     machines.install_daemon();
     machines.delay_names(Duration::from_millis(40));
@@ -38,10 +38,9 @@ fn a_hundred_changes_that_all_nodes_ask_for_at_once_are_applied_everywhere() {
     assert_eq!(machines.wait_ring(&ALL), ring);
 }
 
-/// A command line that writes a version of the configuration, in the form that `pvecm` gives it.
+/// A command line that writes a version of the configuration.
 ///
-/// Every second version lists a fourth node, as `pvecm add` does before that node starts, and
-/// `pvecm delnode` undoes.
+/// Every second version lists a fourth node, which never starts.
 fn write_config(version: u32) -> String {
     let mut nodes = String::new();
     for id in 1..=4 - version % 2 {
