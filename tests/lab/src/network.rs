@@ -117,6 +117,8 @@ struct Faults {
     loss_percent: u8,
     /// A node, and the percentage of frames from and to it that are dropped.
     lossy: Option<(NodeNumber, u8)>,
+    /// Like `lossy`, only for the frames to that node.
+    lossy_receiver: Option<(NodeNumber, u8)>,
     /// A node, and the largest IP packet in bytes that it can send. Larger ones are dropped.
     narrow: Option<(NodeNumber, u32)>,
 }
@@ -248,6 +250,11 @@ impl Network {
     /// Drops each frame from and to a node with this probability from now on.
     pub fn lose_of(&self, number: NodeNumber, percent: u8) {
         self.change(|faults| faults.lossy = Some((number, percent)));
+    }
+
+    /// Drops each frame to a node with this probability from now on. What it sends arrives.
+    pub fn lose_to(&self, number: NodeNumber, percent: u8) {
+        self.change(|faults| faults.lossy_receiver = Some((number, percent)));
     }
 
     /// Drops each frame on a link with this probability from now on; with 100, the link is cut.
@@ -465,6 +472,12 @@ impl Faults {
                 for side in ["iifname", "oifname"] {
                     rules.push_str(&format!("  {side} \"{port}\" {} drop\n", share(percent)));
                 }
+            }
+        }
+        if let Some((number, percent)) = self.lossy_receiver {
+            for link in 0..links {
+                let port = port(link, number);
+                rules.push_str(&format!("  oifname \"{port}\" {} drop\n", share(percent)));
             }
         }
         if let Some((from, bytes)) = self.narrow {
