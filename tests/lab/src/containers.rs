@@ -38,8 +38,8 @@ pub struct Containers {
     machines: Vec<Option<Machine>>,
     name_servers: Vec<SlowNames>,
     network: Network,
-    /// Further options of `systemd-nspawn`, which bind files of the host.
-    binds: String,
+    /// Further options of `systemd-nspawn`.
+    options: String,
     /// Its name is unique on the host, because the nodes' control groups are named after it.
     directory: PathBuf,
 }
@@ -111,7 +111,13 @@ impl Containers {
 
     /// Gives all machines a file or device of the host, from their next boot on.
     pub(crate) fn bind(&mut self, outside: &str, inside: &str) {
-        let _ = write!(self.binds, " --bind={outside}:{inside}");
+        let _ = write!(self.options, " --bind={outside}:{inside}");
+    }
+
+    /// Denies real-time priority to all processes, from the next boot on. With it, corosync can
+    /// take all CPUs of the host.
+    pub(crate) fn deny_real_time(&mut self) {
+        self.options += " --system-call-filter=~sched_setscheduler";
     }
 
     /// The directory that the machines have as `/shared`.
@@ -173,7 +179,7 @@ impl Containers {
             machines,
             name_servers: Vec::new(),
             network: Network::with_links(count, links),
-            binds: String::new(),
+            options: String::new(),
             directory,
         }
     }
@@ -191,7 +197,7 @@ impl Containers {
             command
                 .args([&number.to_string(), &self.network.node(number).path()])
                 .args(CGROUP_ROOTS);
-            command.env("BINDS", &self.binds);
+            command.env("OPTIONS", &self.options);
             let nspawn = command.stdout(log).stderr(errors).spawn().expect("run sh");
             self.machines[usize::from(number) - 1] = Some(Machine {
                 nspawn,
@@ -677,7 +683,7 @@ for root; do
 done
 exec systemd-nspawn --boot --register=no --keep-unit --settings=no --link-journal=no --resolv-conf=off --timezone=off \
     --console=pipe --machine="node$number" --network-namespace-path="$network" --directory="$directory/node$number" \
-    --bind="$directory/shared:/shared" $BINDS --capability=CAP_NET_ADMIN,CAP_IPC_LOCK -- --unit=multi-user.target
+    --bind="$directory/shared:/shared" $OPTIONS --capability=CAP_NET_ADMIN,CAP_IPC_LOCK -- --unit=multi-user.target
 "#;
 
 /// Removes the nodes' files and control groups. [`CGROUP_ROOTS`] follow.

@@ -18,6 +18,7 @@ pub mod containers;
 mod measurements;
 mod network;
 pub mod production;
+pub mod proxmox;
 pub mod runner;
 pub mod sandbox;
 mod stack;
