@@ -10,12 +10,19 @@ use lab::runner::{self, Plan};
 
 mod interop;
 mod production;
+mod proxmox;
 mod system;
 
 fn main() -> ExitCode {
     // The tests with whole machines take longest, so they start first.
     runner::run(
-        [production::tests(), interop::tests(), system::tests()].concat(),
+        [
+            production::tests(),
+            proxmox::tests(),
+            interop::tests(),
+            system::tests(),
+        ]
+        .concat(),
         Plan {
             smoke: SMOKE,
             exclusive: EXCLUSIVE,
@@ -60,6 +67,8 @@ const SMOKE: &[&str] = &[
 const EXCLUSIVE: &[&str] = &[
     "interop::differential::",
     "interop::runbooks::",
+    "proxmox::large::",
+    "proxmox::loss::",
     "system::applications::control::",
     "system::applications::order::",
     "system::applications::sessions::limits",

@@ -24,7 +24,6 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [Machines(&[])] a_key_that_was_copied_by_another_user_does_not_stop_the_start,
         [Machines(&[])] keys_that_corosync_accepts_do_not_stop_a_takeover,
         [Machines(&[])] without_pacemaker_only_a_restored_snapshot_starts_the_daemon_again,
-        [Machines(&[])] commands_take_care_of_proxmox,
         [Machines(&["crmsh"])] a_report_of_crmsh_has_the_history_and_the_findings,
         [Machines(&[])] a_purge_of_the_only_daemon_leaves_the_key_and_nothing_else,
         [Machines(&[])] the_arbiter_runs_without_privileges_keeps_its_clusters_and_is_purged,
@@ -450,21 +449,6 @@ fn without_pacemaker_only_a_restored_snapshot_starts_the_daemon_again() {
     }
     exit_with(32);
     machine.0.wait(1, "corosync-quorumtool -s");
-}
-
-/// Only its copy of the configuration stands in for Proxmox.
-fn commands_take_care_of_proxmox() {
-    let machine = Machine::boot(&[]);
-    machine.0.install_daemon();
-    machine.start_daemon();
-    machine.run("mkdir /etc/pve && cp /etc/corosync/corosync.conf /etc/pve/");
-    let report = machine.run("corosyncctl config set totem.token 2000");
-    assert!(
-        report.contains("cp /etc/corosync/corosync.conf /etc/pve/corosync.conf"),
-        "{report}"
-    );
-    let refusal = machine.run("! corosyncctl pause-expected --for 1m");
-    assert!(refusal.contains("announce at most 30 s"), "{refusal}");
 }
 
 fn a_report_of_crmsh_has_the_history_and_the_findings() {

@@ -61,7 +61,6 @@ fn unsafe_settings_of_three_nodes_are_named() {
             "state_dir_volatile",
         ),
         ("corosync-select --force corosync-rs", "other_daemon"),
-        (LONG_TOKEN_UNDER_PROXMOX, "proxmox_watchdog"),
         ("ip address flush dev eth1", "link_down"),
     ];
     let setup = Setup {
@@ -138,10 +137,5 @@ fn await_doctor(testbed: &mut Testbed, words: &str) -> Result<String, Violation>
     println!("{text}");
     result.map(|()| text)
 }
-
-const LONG_TOKEN_UNDER_PROXMOX: &str = "
-    mkdir -p /etc/pve/ha && touch /etc/pve/corosync.conf && echo 'vm: 100' >/etc/pve/ha/resources.cfg &&
-    sed -i 's/^version: 2/&\\ntoken: 30000/' /etc/corosync/corosync.conf && corosync-cfgtool -R
-";
 
 const WITHOUT_WAIT_FOR_ALL: &str = "sed -i 's/^two_node: 1/&\\nwait_for_all: 0/' /etc/corosync/corosync.conf && corosync-cfgtool -R";

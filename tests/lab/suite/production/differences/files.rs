@@ -1,6 +1,6 @@
 //! Differences in how the configuration changes.
 
-use lab::{Flavour, sandbox::Test, system_tests};
+use lab::{sandbox::Test, system_tests};
 
 use super::{CONF, happens, has_members, on_both, site, succeeds};
 use crate::production::MACHINES;
@@ -9,7 +9,6 @@ pub(super) fn tests() -> Vec<Test> {
     system_tests![
         [MACHINES] one_node_is_edited_and_reloaded_before_the_other,
         [MACHINES] a_node_restarts_with_an_older_file,
-        [MACHINES] proxmox_writes_its_copy_over_a_setting,
         [MACHINES] crmsh_adds_a_node_without_a_reload,
     ]
 }
@@ -53,29 +52,6 @@ fn a_node_restarts_with_an_older_file() {
         "joins with the newer file"
     });
     assert_eq!(results, ["exits", "joins with the newer file"]);
-}
-
-/// A plain file stands in for `/etc/pve`. With corosync, the same mistake is an edit by hand.
-fn proxmox_writes_its_copy_over_a_setting() {
-    on_both(|flavour| {
-        let machines = site::running(flavour, 1);
-        machines.run(1, &format!("mkdir /etc/pve && cp {CONF} /etc/pve/"));
-        match flavour {
-            Flavour::Debian => machines.run(1, &format!("{RAISE_TOKEN} && corosync-cfgtool -R")),
-            Flavour::Ours => machines.run(1, "corosyncctl config set totem.token 5000"),
-        };
-        machines.wait(1, HAS_RAISED_TOKEN);
-        machines.run(
-            1,
-            &format!(
-                "sed '/config_version/s/1/3/' /etc/pve/corosync.conf >{CONF} && corosync-cfgtool -R"
-            ),
-        );
-        machines.wait(
-            1,
-            "corosync-cmapctl -g runtime.config.totem.token | grep '= 3000'",
-        );
-    });
 }
 
 /// These are the keys that `crm corosync add-node` of version 4.4 writes, after the file.

@@ -1,0 +1,26 @@
+//! Proxmox VE on this daemon. The [test bed](lab::proxmox) checks its invariants throughout each
+//! test, so many tests need no assertion of their own.
+
+use lab::sandbox::{Need, Test};
+
+mod commands;
+mod failover;
+mod large;
+mod loss;
+mod manual;
+
+pub(crate) fn tests() -> Vec<Test> {
+    [
+        failover::tests(),
+        commands::tests(),
+        manual::tests(),
+        loss::tests(),
+        large::tests(),
+    ]
+    .concat()
+}
+
+const MACHINES: Need = Need::Machines(lab::proxmox::PACKAGES);
+
+/// An edit for [`Testbed::edit`](lab::proxmox::Testbed::edit).
+const SET_MAX_MESSAGES: &str = r"s/^totem {/&\n  max_messages: 15/";

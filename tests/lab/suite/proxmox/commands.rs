@@ -1,0 +1,155 @@
+//! `corosyncctl` on a cluster whose configuration belongs to Proxmox.
+
+use std::env;
+
+use lab::{
+    Flavour, Network,
+    proxmox::{Setup, Testbed, accepting_host_key},
+    sandbox::Test,
+    system_tests,
+};
+
+use super::{MACHINES, SET_MAX_MESSAGES};
+
+pub(super) fn tests() -> Vec<Test> {
+    system_tests![
+        [MACHINES] a_takeover_and_its_rollback_leave_the_guests_running,
+        [MACHINES] rolling_restarts_lose_no_write,
+        [MACHINES] our_changes_survive_an_edit_and_a_join,
+        [MACHINES] the_arbiter_survives_an_edit_and_saves_the_last_node,
+        [MACHINES] commands_that_would_harm_proxmox_are_refused,
+        [MACHINES] doctor_names_a_token_that_outlasts_the_watchdog,
+    ]
+}
+
+fn a_takeover_and_its_rollback_leave_the_guests_running() {
+    let mut bed = Testbed::start(Setup {
+        flavour: Flavour::Debian,
+        has_guests: true,
+        ..Setup::new(3)
+    });
+    // As `pvecm add` leaves it.
+    bed.machines
+        .run_on(&[2, 3], "chmod 644 /etc/corosync/authkey");
+    bed.await_condition(1, IS_ARMED);
+    for (on, command, daemon) in [
+        (1, "corosyncctl takeover", "/usr/libexec/corosync-rs/"),
+        (2, "corosyncctl takeover --back", "/usr/sbin/"),
+    ] {
+        println!("{}", bed.run(on, command));
+        bed.await_health();
+        bed.await_configuration();
+        bed.await_condition(on, IS_ARMED);
+        for node in bed.nodes() {
+            let program = bed.run(node, &format!("readlink /proc/$({DAEMON_PID})/exe"));
+            assert!(program.starts_with(daemon), "node{node} runs {program}");
+            let guest = 100 + u32::from(node);
+            bed.run(node, &format!("systemctl is-active guest@{guest}"));
+            assert_eq!(bed.guest_starts(guest), [node]);
+        }
+    }
+}
+
+/// `RESTART_ROUNDS` sets their number. In the second half, the daemon starts so slowly that pmxcfs
+/// fails to reconnect and waits 6 s. If the next nodes restart meanwhile, one pmxcfs writes alone,
+/// and then another one continues from older data.
+fn rolling_restarts_lose_no_write() {
+    let rounds = env::var("RESTART_ROUNDS").map_or(2, |text| text.parse().expect("a number"));
+    let mut bed = Testbed::start(Setup::new(3));
+    let nodes = bed.nodes();
+    for (round, &on) in nodes.iter().cycle().take(rounds).enumerate() {
+        if round == rounds / 2 {
+            bed.machines.run_on(&nodes, SLOW_DOWN_START);
+        }
+        let before = bed.machines.run_on(&nodes, DAEMON_PID);
+        println!("{}", bed.run(on, "corosyncctl restart --rolling"));
+        bed.await_health();
+        let after = bed.machines.run_on(&nodes, DAEMON_PID);
+        assert!(before.iter().zip(&after).all(|(old, new)| old != new));
+    }
+}
+
+fn our_changes_survive_an_edit_and_a_join() {
+    let mut bed = Testbed::start(Setup {
+        spares: 2,
+        ..Setup::new(2)
+    });
+    bed.run(1, "corosyncctl config set totem.token 4000");
+    bed.run(2, "corosyncctl config set totem.window_size 40");
+    add_arbiter(&mut bed);
+    bed.run(2, "corosyncctl key rotate");
+    bed.run(2, "diff /etc/pve/corosync.conf /etc/corosync/corosync.conf");
+
+    bed.edit(1, SET_MAX_MESSAGES);
+    bed.join(3);
+    bed.await_configuration();
+    for node in bed.nodes() {
+        assert_eq!(bed.machines.key(node, "totem.token"), "4000");
+        assert_eq!(bed.machines.key(node, "totem.window_size"), "40");
+        assert_eq!(bed.machines.key(node, "totem.max_messages"), "15");
+        bed.run(
+            node,
+            &format!(
+                "grep -F {} /etc/corosync/corosync.conf",
+                Network::address(4)
+            ),
+        );
+    }
+}
+
+fn the_arbiter_survives_an_edit_and_saves_the_last_node() {
+    let mut bed = Testbed::start(Setup {
+        spares: 1,
+        ..Setup::new(2)
+    });
+    add_arbiter(&mut bed);
+    bed.edit(2, SET_MAX_MESSAGES);
+    bed.cut_power(1);
+    bed.await_condition(2, "pvecm status | grep 'Nodes: *1$'");
+    bed.await_health();
+    bed.recover();
+}
+
+fn commands_that_would_harm_proxmox_are_refused() {
+    let mut bed = Testbed::start(Setup::new(3));
+    for (command, advice) in [
+        ("pause-expected --for 40s", "announce at most 30 s"),
+        (&format!("node add {}", Network::address(4)), "pvecm add"),
+        ("node remove node3", "pvecm delnode"),
+    ] {
+        let refusal = bed.run(1, &format!("! corosyncctl {command}"));
+        assert!(refusal.contains(advice), "{refusal}");
+    }
+    bed.await_configuration();
+    assert_eq!(bed.machines.key(1, "totem.config_version"), "1");
+}
+
+fn doctor_names_a_token_that_outlasts_the_watchdog() {
+    let mut bed = Testbed::start(Setup {
+        has_guests: true,
+        ..Setup::new(2)
+    });
+    let is_named = "corosyncctl doctor --json | grep proxmox_watchdog";
+    bed.run(1, &format!("! {is_named}"));
+    bed.edit(1, r"s/^totem {/&\n  token: 30000/");
+    bed.await_condition(1, is_named);
+}
+
+/// Makes the last machine the arbiter of two nodes, and waits for its vote.
+fn add_arbiter(bed: &mut Testbed) {
+    let machine = *bed.machines.numbers().last().expect("there is a spare");
+    let address = Network::address(machine);
+    bed.run(machine, "dpkg --install /opt/arbiter.deb");
+    let add = format!("corosyncctl arbiter add {address} | ssh {address} corosync-arbiter join");
+    bed.run(1, &accepting_host_key(machine, &add));
+    for node in bed.nodes() {
+        bed.await_condition(node, "pvecm status | grep 'Total votes: *3$'");
+    }
+}
+
+const SLOW_DOWN_START: &str = r"
+    cd /run/systemd/system && mkdir -p corosync.service.d &&
+    printf '[Service]\nExecStartPre=sleep 1.2\n' >corosync.service.d/slow.conf && systemctl daemon-reload
+";
+const IS_ARMED: &str = "ha-manager status | grep '^fencing armed'";
+const DAEMON_PID: &str = "systemctl show --property=MainPID --value corosync";

@@ -1,0 +1,78 @@
+//! Everyday faults in a cluster of 32 nodes, where the timeouts come near the watchdog's. Each test
+//! prints the longest gap of the healthy nodes for each fault.
+
+use std::time::Duration;
+
+use lab::{
+    NodeNumber,
+    proxmox::{Setup, Testbed},
+    sandbox::Test,
+    system_tests,
+};
+
+use super::MACHINES;
+
+pub(super) fn tests() -> Vec<Test> {
+    system_tests![
+        [MACHINES] healthy_nodes_keep_writing_with_coefficient_125,
+        [MACHINES] healthy_nodes_keep_writing_with_coefficient_650_and_fast_detection,
+    ]
+}
+
+fn healthy_nodes_keep_writing_with_coefficient_125() {
+    survive_faults(&["token_coefficient: 125"]);
+}
+
+fn healthy_nodes_keep_writing_with_coefficient_650_and_fast_detection() {
+    survive_faults(&["token_coefficient: 650", "failure_detection: fast"]);
+}
+
+/// `PROXMOX_NODES` sets another size.
+fn survive_faults(totem: &'static [&'static str]) {
+    let last: NodeNumber =
+        std::env::var("PROXMOX_NODES").map_or(32, |text| text.parse().expect("a number"));
+    let mut bed = Testbed::start(Setup {
+        spares: 1,
+        totem,
+        ..Setup::new(last - 1)
+    });
+    report(&mut bed, "no fault");
+
+    bed.join(last);
+    report(&mut bed, "a node joins");
+
+    bed.mark_faulty(2);
+    for _ in 0..FLAPS {
+        bed.machines.network().set_cable(2, false);
+        bed.observe(Duration::from_secs(8));
+        bed.machines.network().set_cable(2, true);
+        bed.observe(Duration::from_secs(12));
+    }
+    report(&mut bed, "a cable flaps");
+
+    bed.cut_power(1);
+    report(&mut bed, "a node loses power");
+
+    let quarter: Vec<NodeNumber> = (4..=last).step_by(4).collect();
+    for &node in &quarter {
+        bed.mark_faulty(node);
+    }
+    // From a timer, because the shutdown would kill the command that asks for it.
+    bed.machines.run_on(
+        &quarter,
+        "systemd-run --on-active=3 --timer-property=AccuracySec=1ms systemctl poweroff",
+    );
+    bed.wait("they are off", |bed| {
+        quarter.iter().all(|&node| bed.is_down(node))
+    });
+    report(&mut bed, "a quarter reboots");
+}
+
+/// Waits until the healthy nodes write without the faulty ones, and then brings those back.
+fn report(bed: &mut Testbed, fault: &str) {
+    bed.await_health();
+    bed.recover();
+    println!("{fault}: longest gap {:.1?}", bed.take_longest_gap());
+}
+
+const FLAPS: u32 = 6;

@@ -1,0 +1,60 @@
+//! One node loses a quarter of its incoming packets for 90 s. Each test prints the longest gap of
+//! the other nodes. Debian's corosync is only measured.
+
+use std::time::Duration;
+
+use lab::{
+    Flavour, NodeNumber,
+    proxmox::{Setup, Testbed},
+    sandbox::Test,
+    system_tests,
+};
+
+use super::MACHINES;
+
+pub(super) fn tests() -> Vec<Test> {
+    system_tests![
+        [MACHINES] one_of_3_nodes_does_not_block_the_others,
+        [MACHINES] one_of_3_nodes_is_measured_on_corosync,
+        [MACHINES] one_of_32_nodes_does_not_block_the_others,
+        [MACHINES] one_of_32_nodes_is_measured_on_corosync,
+    ]
+}
+
+fn one_of_3_nodes_does_not_block_the_others() {
+    measure(Flavour::Ours, 3);
+}
+
+fn one_of_3_nodes_is_measured_on_corosync() {
+    measure(Flavour::Debian, 3);
+}
+
+fn one_of_32_nodes_does_not_block_the_others() {
+    measure(Flavour::Ours, 32);
+}
+
+fn one_of_32_nodes_is_measured_on_corosync() {
+    measure(Flavour::Debian, 32);
+}
+
+/// Without HA, because a reset would end the gap that is measured.
+fn measure(flavour: Flavour, nodes: NodeNumber) {
+    let mut bed = Testbed::start(Setup {
+        flavour,
+        ..Setup::new(nodes)
+    });
+    if flavour == Flavour::Debian {
+        bed.tolerate_outages();
+    }
+    bed.machines.network().split_batches();
+    bed.take_longest_gap();
+    bed.observe(Duration::from_secs(10));
+    let baseline = bed.take_longest_gap();
+
+    bed.mark_faulty(nodes);
+    bed.machines.network().lose_to(nodes, 25);
+    bed.observe(Duration::from_secs(90));
+    bed.recover();
+    let gap = bed.gaps().into_values().max().unwrap_or_default();
+    println!("{flavour}, {nodes} nodes: longest gap {gap:.1?} with loss, {baseline:.1?} before");
+}
