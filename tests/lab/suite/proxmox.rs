@@ -5,15 +5,23 @@ use lab::sandbox::{Need, Test};
 
 mod commands;
 mod failover;
+mod file;
+mod hung;
 mod large;
 mod loss;
 mod manual;
+mod takeover;
+mod unit;
 
 pub(crate) fn tests() -> Vec<Test> {
     [
         failover::tests(),
         commands::tests(),
         manual::tests(),
+        file::tests(),
+        hung::tests(),
+        takeover::tests(),
+        unit::tests(),
         loss::tests(),
         large::tests(),
     ]
@@ -24,3 +32,6 @@ const MACHINES: Need = Need::Machines(lab::proxmox::PACKAGES);
 
 /// An edit for [`Testbed::edit`](lab::proxmox::Testbed::edit).
 const SET_MAX_MESSAGES: &str = r"s/^totem {/&\n  max_messages: 15/";
+
+const FREEZE_PMXCFS: &str = "systemctl kill --signal=STOP pve-cluster";
+const THAW_PMXCFS: &str = "systemctl kill --signal=CONT pve-cluster";

@@ -1,0 +1,73 @@
+//! `/etc/pve/corosync.conf` and its copies, when something goes wrong.
+
+use lab::{
+    proxmox::{Setup, Testbed},
+    sandbox::Test,
+    system_tests,
+};
+
+use super::{MACHINES, SET_MAX_MESSAGES};
+
+pub(super) fn tests() -> Vec<Test> {
+    system_tests![
+        [MACHINES] a_change_that_is_refused_or_rejected_leaves_the_settings_as_they_were,
+        [MACHINES] doctor_finds_a_copy_that_has_overtaken_its_original,
+    ]
+}
+
+fn a_change_that_is_refused_or_rejected_leaves_the_settings_as_they_were() {
+    let mut bed = Testbed::start(Setup::new(3));
+    let settings = "grep -v config_version /etc/pve/corosync.conf";
+    let before = bed.run(1, settings);
+    let lock = "/etc/pve/priv/lock/file-corosync_conf";
+    let while_locked =
+        format!("mkdir -p {lock} && ! corosyncctl config set totem.token 4000 && rmdir {lock}");
+    for (script, reason) in [
+        // Only node 2 can know that it lacks this address.
+        ("! corosyncctl node move node2 192.0.2.99", "was rejected"),
+        (
+            "! corosyncctl config set logging.logfile '/var/log/corosync/a b'",
+            "pvecm could not read",
+        ),
+        (
+            "! EDITOR='sed -i s/node3/node9/' corosyncctl config edit",
+            "pvecm delnode",
+        ),
+        ("! corosyncctl init other --force", "pvecm create"),
+        (
+            "! corosyncctl convert -o /etc/corosync/corosync.toml",
+            "only corosync.conf",
+        ),
+        (&while_locked, "holds the lock"),
+    ] {
+        let output = bed.run(1, script);
+        assert!(output.contains(reason), "{script}: {output}");
+        bed.await_configuration();
+        assert_eq!(bed.run(2, settings), before, "{script}");
+    }
+}
+
+fn doctor_finds_a_copy_that_has_overtaken_its_original() {
+    let mut bed = Testbed::start(Setup::new(2));
+    let set_version = |version| format!("sed 's/config_version:.*/config_version: {version}/'");
+    let in_copies = format!("{} -i /etc/corosync/corosync.conf", set_version(7));
+    bed.machines.run_on(&[1, 2], &in_copies);
+    bed.run(
+        1,
+        "corosyncctl reload && ! corosyncctl config set totem.token 4000",
+    );
+    let report = bed.run(1, "! corosyncctl doctor --json");
+    assert!(
+        report.contains("proxmox_file") && report.contains("with config_version 8"),
+        "{report}"
+    );
+
+    let repair = set_version(8);
+    bed.run(
+        1,
+        &format!("cd /etc/pve && {repair} corosync.conf >new && mv new corosync.conf"),
+    );
+    bed.await_configuration();
+    bed.edit(2, SET_MAX_MESSAGES);
+    bed.run(1, "! corosyncctl doctor --json | grep proxmox_file");
+}
