@@ -13,12 +13,16 @@ pub struct UnitFile {
 }
 
 const PACKAGED: &str = "/usr/share/corosync-rs/corosync.service";
+/// corosync-select appends this to the unit if [`PMXCFS`] exists.
+const FOR_PROXMOX: &str = "/usr/share/corosync-rs/proxmox.conf";
+/// The program by which Proxmox VE is recognised.
+pub const PMXCFS: &str = "/usr/bin/pmxcfs";
 const DROP_INS: &str = "/etc/systemd/system/corosync.service.d";
 const CONFIG_DIRECTORY: &str = "/etc/corosync";
 /// `ProtectHome=`. Not even a bind mount makes a file in them visible.
 const HOME_DIRECTORIES: [&str; 2] = ["/home", "/root"];
 /// `TemporaryFileSystem=` and `PrivateTmp=`.
-const EMPTY_DIRECTORIES: [&str; 3] = ["/run", "/tmp", "/var"];
+const EMPTY_DIRECTORIES: [&str; 4] = ["/etc/pve", "/run", "/tmp", "/var"];
 /// `StateDirectory=` and `LogsDirectory=`.
 const OWN_DIRECTORIES: [&str; 2] = ["/var/lib/corosync", "/var/log/corosync"];
 
@@ -30,6 +34,9 @@ impl UnitFile {
         let mut drop_ins: Vec<_> = entries.map(|entry| entry.path()).collect();
         drop_ins.retain(|path| path.extension().is_some_and(|ending| ending == "conf"));
         drop_ins.sort();
+        if Path::new(PMXCFS).exists() {
+            drop_ins.insert(0, FOR_PROXMOX.into());
+        }
         for path in drop_ins {
             text.push('\n');
             text += &read_text(&path).unwrap_or_default();
@@ -85,7 +92,9 @@ impl UnitFile {
 
     fn hides(&self, file: &Path) -> bool {
         let is_in = |directories: &[&str]| directories.iter().any(|it| file.starts_with(it));
-        let is_bound = self.can_write(file) || self.covers(&["BindReadOnlyPaths"], file);
+        // The bind mount of all of /etc lies below the cover of /etc/pve.
+        let is_bound = self.can_write(file)
+            || self.covers(&["BindReadOnlyPaths"], file) && !file.starts_with("/etc");
         is_in(&HOME_DIRECTORIES)
             || self.covers(&["InaccessiblePaths"], file)
             || is_in(&EMPTY_DIRECTORIES) && !is_bound

@@ -21,7 +21,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Whether this machine runs Proxmox VE. That is also true while pmxcfs is stopped or hung.
 pub(crate) fn is_installed() -> bool {
-    Path::new("/usr/bin/pmxcfs").exists()
+    Path::new(config::unit::PMXCFS).exists()
 }
 
 /// Whether Proxmox uses this daemon, and not another instance on the machine.
