@@ -114,10 +114,10 @@ impl Containers {
         let _ = write!(self.options, " --bind={outside}:{inside}");
     }
 
-    /// Denies real-time priority to all processes, from the next boot on. With it, corosync can
-    /// take all CPUs of the host.
+    /// Denies real-time priority to Debian's corosync, from the next boot on. With it, corosync
+    /// can take all CPUs of the host.
     pub(crate) fn deny_real_time(&mut self) {
-        self.options += " --system-call-filter=~sched_setscheduler";
+        self.options += " --drop-capability=CAP_SYS_NICE";
     }
 
     /// The directory that the machines have as `/shared`.
