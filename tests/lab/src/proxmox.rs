@@ -421,7 +421,11 @@ impl Testbed {
 
 impl Drop for Testbed {
     fn drop(&mut self) {
-        println!("longest gap of each node: {:.1?}", self.gaps());
+        let gaps = self.gaps();
+        // Otherwise the test has just taken the figures itself.
+        if gaps.values().any(|gap| !gap.is_zero()) {
+            println!("longest gap of each node: {gaps:.1?}");
+        }
     }
 }
 
