@@ -19,26 +19,39 @@ pub(super) fn tests() -> Vec<Test> {
     ]
 }
 
+/// The cluster begins with the timeouts of older Proxmox versions, and follows our advice.
 fn healthy_nodes_keep_writing_with_coefficient_125() {
-    survive_faults(&["token_coefficient: 125"]);
+    let mut bed = start(&["token_coefficient: 650"]);
+    let advice = "token_coefficient: 125";
+    for command in ["doctor", "takeover --back --check"] {
+        let findings = bed.run(1, &format!("corosyncctl {command} || true"));
+        assert!(findings.contains(advice), "{command}: {findings}");
+    }
+    bed.edit(1, &format!("s/token_coefficient: 650/{advice}/"));
+    report(&mut bed, "the file is edited");
+    survive_faults(bed);
 }
 
 fn healthy_nodes_keep_writing_with_coefficient_650_and_fast_detection() {
-    survive_faults(&["token_coefficient: 650", "failure_detection: fast"]);
+    survive_faults(start(&[
+        "token_coefficient: 650",
+        "failure_detection: fast",
+    ]));
 }
 
-/// `PROXMOX_NODES` sets another size.
-fn survive_faults(totem: &'static [&'static str]) {
-    let last: NodeNumber =
-        std::env::var("PROXMOX_NODES").map_or(32, |text| text.parse().expect("a number"));
+/// Starts all nodes but the last.
+fn start(totem: &'static [&'static str]) -> Testbed {
     let mut bed = Testbed::start(Setup {
         spares: 1,
         totem,
-        ..Setup::new(last - 1)
+        ..Setup::new(NODES - 1)
     });
     report(&mut bed, "no fault");
+    bed
+}
 
-    bed.join(last);
+fn survive_faults(mut bed: Testbed) {
+    bed.join(NODES);
     report(&mut bed, "a node joins");
 
     bed.mark_faulty(2);
@@ -53,7 +66,7 @@ fn survive_faults(totem: &'static [&'static str]) {
     bed.cut_power(1);
     report(&mut bed, "a node loses power");
 
-    let quarter: Vec<NodeNumber> = (4..=last).step_by(4).collect();
+    let quarter: Vec<NodeNumber> = (4..=NODES).step_by(4).collect();
     for &node in &quarter {
         bed.mark_faulty(node);
     }
@@ -75,4 +88,5 @@ fn report(bed: &mut Testbed, fault: &str) {
     println!("{fault}: longest gap {:.1?}", bed.take_longest_gap());
 }
 
+const NODES: NodeNumber = 32;
 const FLAPS: u32 = 6;
