@@ -45,7 +45,9 @@ impl HaManager<'_> {
         pmxcfs::change(&["touch", self.marker])?;
         run(&[self.program, "crm-command", "disarm-ha", "freeze"])?;
         poll(Duration::from_secs(60), || {
-            if self.shows("fencing disarmed")? {
+            // If its services have just been stopped, it looks armed for half a minute, and then
+            // nobody is there to carry out the command.
+            if self.shows("fencing disarmed")? || self.shows("fencing standby")? {
                 Ok(true)
             } else {
                 Err(Failure::new("the HA manager is still armed after 60 s"))
