@@ -51,6 +51,10 @@ pub enum ClusterFile {
         /// That of the copy.
         copy: Option<u64>,
     },
+    /// It does not exist, or pmxcfs is stopped.
+    Missing,
+    /// Neither it nor the copy exists.
+    NoCluster,
     /// Reading it has not ended in time.
     Hung,
     /// Reading it has failed in this way.

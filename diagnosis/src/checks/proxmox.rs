@@ -113,8 +113,20 @@ fn correct_advice(found: &mut Found) {
 
 /// Without its daemon, a node can neither change the original nor get a new copy of it.
 pub(super) fn correct_start_advice(timeline: &Timeline<'_>, found: &mut Found) {
+    let Some(proxmox) = &timeline.facts.proxmox else {
+        return;
+    };
+    if proxmox.cluster_file == Some(ClusterFile::NoCluster) {
+        found.0.clear();
+        let text =
+            "this Proxmox host has no corosync.conf, so it is in no cluster and needs no daemon";
+        found.add(Note, Cause::NoDaemon, [], text).remedy(
+            Configure,
+            "if it should be in one: pvecm create, or pvecm add",
+        );
+    }
     for Finding { problem, .. } in &mut found.0 {
-        if timeline.facts.proxmox.is_some() && problem.cause == Cause::BadFile {
+        if problem.cause == Cause::BadFile {
             let fix = format!(
                 "corosync -t shows the line: fix it in {NODE_FILE}, then: systemctl start \
                  corosync; with quorum, fix it in {CLUSTER_FILE}, too, and raise config_version there"
@@ -155,6 +167,19 @@ fn cluster_file(timeline: &Timeline<'_>, proxmox: &Proxmox, found: &mut Found) {
     }
     match &proxmox.cluster_file {
         None | Some(ClusterFile::Copied) => {}
+        Some(ClusterFile::Missing | ClusterFile::NoCluster) => {
+            let fix = format!(
+                "systemctl status pve-cluster; if that runs, and the file was deleted by mistake, restore it from {NODE_FILE}"
+            );
+            found
+                .add(
+                    Critical,
+                    Cause::ProxmoxFile,
+                    node,
+                    format!("there is no {CLUSTER_FILE}"),
+                )
+                .remedy(Investigate, fix);
+        }
         Some(ClusterFile::Hung) => {
             found
                 .add(

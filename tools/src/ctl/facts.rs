@@ -37,7 +37,7 @@ pub(super) fn gather(daemon: &Daemon, scope: Scope<'_>) -> Result<Facts, Failure
     let mut facts = of_cluster(daemon, scope)?;
     if proxmox::uses(daemon) {
         facts.proxmox = Some(match scope {
-            Scope::Everything if facts.no_daemon.is_none() => proxmox::facts(daemon),
+            Scope::Everything => proxmox::facts(daemon),
             // The advice differs there, even if nothing more is known.
             _ => diagnosis::Proxmox::default(),
         });

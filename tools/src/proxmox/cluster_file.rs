@@ -45,7 +45,8 @@ pub(crate) fn read() -> Result<String, Failure> {
 pub(super) fn compare() -> ClusterFile {
     let original = match pmxcfs::read(PATH) {
         Ok(Some(text)) => text,
-        Ok(None) => return ClusterFile::Unreadable("it does not exist".to_owned()),
+        Ok(None) if Path::new(NODE_FILE).exists() => return ClusterFile::Missing,
+        Ok(None) => return ClusterFile::NoCluster,
         Err(AccessError::Failed(error)) => return ClusterFile::Unreadable(error),
         Err(AccessError::Hung(_)) => return ClusterFile::Hung,
     };

@@ -48,7 +48,13 @@ fn a_change_that_is_refused_or_rejected_leaves_the_settings_as_they_were() {
 }
 
 fn doctor_finds_a_copy_that_has_overtaken_its_original() {
-    let mut bed = Testbed::start(Setup::new(2));
+    let mut bed = Testbed::start(Setup {
+        spares: 1,
+        ..Setup::new(2)
+    });
+    let standalone = bed.run(3, "corosyncctl doctor");
+    assert!(standalone.contains("in no cluster"), "{standalone}");
+
     let set_version = |version| format!("sed 's/config_version:.*/config_version: {version}/'");
     let in_copies = format!("{} -i /etc/corosync/corosync.conf", set_version(7));
     bed.machines.run_on(&[1, 2], &in_copies);
