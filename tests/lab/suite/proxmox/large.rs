@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use lab::{
-    NodeNumber,
+    Flavour, NodeNumber,
     proxmox::{Setup, Testbed},
     sandbox::Test,
     system_tests,
@@ -15,13 +15,13 @@ use super::MACHINES;
 pub(super) fn tests() -> Vec<Test> {
     system_tests![
         [MACHINES] healthy_nodes_keep_writing_with_coefficient_125,
-        [MACHINES] healthy_nodes_keep_writing_with_coefficient_650_and_fast_detection,
+        [MACHINES] the_same_faults_are_measured_on_corosync,
     ]
 }
 
 /// The cluster begins with the timeouts of older Proxmox versions, and follows our advice.
 fn healthy_nodes_keep_writing_with_coefficient_125() {
-    let mut bed = start(&["token_coefficient: 650"]);
+    let mut bed = start(Flavour::Ours, &["token_coefficient: 650"]);
     let advice = "token_coefficient: 125";
     for command in ["doctor", "takeover --back --check"] {
         let findings = bed.run(1, &format!("corosyncctl {command} || true"));
@@ -32,16 +32,16 @@ fn healthy_nodes_keep_writing_with_coefficient_125() {
     survive_faults(bed);
 }
 
-fn healthy_nodes_keep_writing_with_coefficient_650_and_fast_detection() {
-    survive_faults(start(&[
-        "token_coefficient: 650",
-        "failure_detection: fast",
-    ]));
+fn the_same_faults_are_measured_on_corosync() {
+    let mut bed = start(Flavour::Debian, &["token_coefficient: 125"]);
+    bed.tolerate_outages();
+    survive_faults(bed);
 }
 
 /// Starts all nodes but the last.
-fn start(totem: &'static [&'static str]) -> Testbed {
+fn start(flavour: Flavour, totem: &'static [&'static str]) -> Testbed {
     let mut bed = Testbed::start(Setup {
+        flavour,
         spares: 1,
         totem,
         ..Setup::new(NODES - 1)
