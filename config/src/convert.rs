@@ -242,11 +242,14 @@ struct OtherDefault {
 }
 
 fn other_defaults(document: &Document) -> Vec<OtherDefault> {
+    // Proxmox writes this key, with which corosync has the same cipher and hash as this daemon.
+    let has_secauth = document.once("totem").text("secauth").value == "on";
     let mut defaults = Vec::new();
     for section in keys::ROOT.all() {
         for key in section.keys {
             if let Some(theirs) = key.elsewhere
                 && section.shape == Shape::Once
+                && !(has_secauth && key.name.starts_with("crypto_"))
                 && key.default_for(document.detection()) != theirs
                 && !document.once(section.path).has(key.name)
             {
