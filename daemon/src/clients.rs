@@ -5,6 +5,7 @@ mod hang_watch;
 
 use std::{
     cmp::Reverse,
+    collections::BTreeMap,
     time::{Duration, Instant},
 };
 
@@ -126,9 +127,15 @@ impl Clients {
 
     /// Sets which users and groups may connect in addition to root. Applies to new connections.
     pub(crate) fn authorise(&mut self, Access { uids, gids }: Access) {
+        let split =
+            |rights: BTreeMap<u32, Right>| rights.keys().partition(|id| rights[id] >= Right::Use);
+        let (uids, reader_uids) = split(uids);
+        let (gids, reader_gids) = split(gids);
         self.server.set_rules(AccessRules {
-            uids: uids.into_keys().collect(),
-            gids: gids.into_keys().collect(),
+            uids,
+            gids,
+            reader_uids,
+            reader_gids,
         });
     }
 

@@ -74,6 +74,7 @@ pub struct Server {
     epoll: OwnedFd,
     alarm: Alarm,
     acceptor: AcceptorHandle,
+    rules: AccessRules,
     buffers: UserThreads<UserBuffers>,
     shared: SharedResources,
     flow_control: u32,
@@ -122,6 +123,7 @@ impl Server {
     /// A socket is in use by another daemon, or cannot be created.
     pub fn bind(settings: ServerSettings) -> Result<Self, BindError> {
         let limits = settings.limits.clone();
+        let rules = settings.rules.clone();
         let epoll = epoll::create(CreateFlags::CLOEXEC).map_err(io::Error::from)?;
         let alarm = Alarm::new()?;
         let buffers = UserThreads::new()?;
@@ -137,6 +139,7 @@ impl Server {
             epoll,
             alarm,
             acceptor,
+            rules,
             buffers,
             shared: SharedResources {
                 memory: BufferPool::default(),
@@ -352,6 +355,7 @@ impl Server {
     /// Changes the access rules. Connected clients stay connected. The rules apply to all clients
     /// that connect after this call.
     pub fn set_rules(&mut self, rules: AccessRules) {
+        self.rules = rules.clone();
         self.acceptor.command(AcceptorCommand::SetRules(rules));
     }
 
@@ -444,6 +448,11 @@ impl Server {
     fn connect(&mut self, admitted: Admitted) {
         let service = admitted.peer.service;
         let credentials = admitted.peer.credentials;
+        // A client can draw out its handshake, and its user may have become a reader meanwhile.
+        if admitted.channel.shares_memory() && !self.rules.trusts(credentials) {
+            let close = AcceptorCommand::Close(admitted.peer, Box::new(admitted.channel));
+            return self.acceptor.command(close);
+        }
         let inserted = self
             .slots
             .insert(|id| Box::new(Connection::new(id, admitted)));

@@ -8,10 +8,14 @@ use std::{
     time::Duration,
 };
 
-use super::{Credentials, quota::cpu_time, transport::ChannelMemory, user_threads::Worker};
+use super::{
+    Credentials,
+    quota::cpu_time,
+    transport::{ChannelKind, ChannelMemory},
+    user_threads::Worker,
+};
 use crate::{
     message::Service,
-    setup::Transport,
     shm::server::{Directory, Mapped, SharedMemory},
 };
 
@@ -19,12 +23,11 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct Files {
     shared: Arc<SharedMemory>,
-    transport: Transport,
     /// The connections whose files still have names.
     directories: BTreeMap<u64, Directory>,
     /// Keeps each connection's memory mapped until [`FileJob::Free`], so that this thread frees it.
     /// The client can have made its files much larger.
-    mapped: BTreeMap<u64, Mapped>,
+    mapped: BTreeMap<u64, Option<Mapped>>,
     /// The server waits until this is dropped, which is after the directories are removed.
     _running: mpsc::Sender<()>,
 }
@@ -42,6 +45,7 @@ pub(super) enum FileJob {
     /// Creates and maps the files. `descriptor`: the number of the connection's socket, for the
     /// directory's name.
     Create {
+        kind: ChannelKind,
         service: Service,
         client: Credentials,
         descriptor: i32,
@@ -62,14 +66,9 @@ pub(super) enum FileOutcome {
 }
 
 impl Files {
-    pub(super) fn new(
-        shared: Arc<SharedMemory>,
-        transport: Transport,
-        running: mpsc::Sender<()>,
-    ) -> Self {
+    pub(super) fn new(shared: Arc<SharedMemory>, running: mpsc::Sender<()>) -> Self {
         Self {
             shared,
-            transport,
             directories: BTreeMap::new(),
             mapped: BTreeMap::new(),
             _running: running,
@@ -79,13 +78,14 @@ impl Files {
     fn create(
         &mut self,
         number: u64,
+        kind: ChannelKind,
         service: Service,
         client: Credentials,
         descriptor: i32,
     ) -> io::Result<ChannelMemory> {
         let mut directory =
             Directory::new(self.shared.location_of(client.uid)?, client.pid, descriptor)?;
-        let memory = ChannelMemory::create(self.transport, &mut directory, service, client)?;
+        let memory = ChannelMemory::create(kind, &mut directory, service, client)?;
         self.directories.insert(number, directory);
         self.mapped.insert(number, memory.mapped());
         Ok(memory)
@@ -101,12 +101,13 @@ impl Worker for Files {
         let number = job.number;
         let step = match job.step {
             FileJob::Create {
+                kind,
                 service,
                 client,
                 descriptor,
             } => {
                 let start = cpu_time();
-                let memory = self.create(number, service, client, descriptor);
+                let memory = self.create(number, kind, service, client, descriptor);
                 FileOutcome::Created(memory, cpu_time().saturating_sub(start))
             }
             FileJob::Unlink => {

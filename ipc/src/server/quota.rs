@@ -199,6 +199,7 @@ mod tests {
         let rules = AccessRules {
             uids: BTreeSet::from([UID]),
             gids: BTreeSet::from([190]),
+            ..AccessRules::default()
         };
         let owner = |uid, gid| QuotaOwner::of(Credentials { pid: 1, uid, gid }, &rules);
         assert_eq!((owner(0, 5), owner(UID, 5)), (QuotaOwner::Privileged, ONE));

@@ -32,12 +32,27 @@ pub struct AccessRules {
     pub uids: BTreeSet<u32>,
     /// Group ids.
     pub gids: BTreeSet<u32>,
+    /// Further users, who are not trusted with the node's availability. The server maps no file
+    /// that they can write: by freeing a large one slowly, they could hold it up in a page fault.
+    pub reader_uids: BTreeSet<u32>,
+    /// The same for groups.
+    pub reader_gids: BTreeSet<u32>,
 }
 
 impl AccessRules {
     /// Whether the rules allow this client to connect. Root and the server's own user need no rule.
     pub(super) fn permit(&self, client: Credentials) -> bool {
-        client.gid == 0 || self.uids.contains(&client.uid) || self.gids.contains(&client.gid)
+        self.trusts(client)
+            || self.reader_uids.contains(&client.uid)
+            || self.reader_gids.contains(&client.gid)
+    }
+
+    /// Whether the server may share memory with this client.
+    pub(super) fn trusts(&self, client: Credentials) -> bool {
+        is_privileged(client.uid)
+            || client.gid == 0
+            || self.uids.contains(&client.uid)
+            || self.gids.contains(&client.gid)
     }
 }
 

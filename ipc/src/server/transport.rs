@@ -40,6 +40,16 @@ pub(super) enum ClientChannel {
     Sockets(ServerSockets),
 }
 
+/// How a new connection carries its messages.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum ChannelKind {
+    Rings,
+    Sockets,
+    /// For a [reader](super::AccessRules::reader_uids). libqb needs the control file, but the server
+    /// leaves it alone, because it only matters for multicasts.
+    UnmappedSockets,
+}
+
 /// The result of a send.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Sent {
@@ -60,33 +70,37 @@ pub(super) struct ChannelMemory {
 #[derive(Debug)]
 enum MappedFiles {
     Rings(Box<ServerRings>),
-    Control(ServerControl),
+    Control(Option<ServerControl>),
 }
 
 impl ChannelMemory {
     /// Creates the files in this directory.
     pub(super) fn create(
-        transport: Transport,
+        kind: ChannelKind,
         directory: &mut Directory,
         service: Service,
         client: Credentials,
     ) -> io::Result<Self> {
-        let files = match transport {
-            Transport::SharedMemory => {
+        let files = match kind {
+            ChannelKind::Rings => {
                 MappedFiles::Rings(Box::new(ServerRings::create(directory, service, client)?))
             }
-            Transport::Socket => {
-                MappedFiles::Control(ServerControl::create(directory, service, client)?)
+            ChannelKind::Sockets => {
+                MappedFiles::Control(Some(ServerControl::create(directory, service, client)?))
+            }
+            ChannelKind::UnmappedSockets => {
+                ServerControl::create_file(directory, service, client)?;
+                MappedFiles::Control(None)
             }
         };
         let directory = directory.path();
         Ok(Self { directory, files })
     }
 
-    pub(super) fn mapped(&self) -> Mapped {
+    pub(super) fn mapped(&self) -> Option<Mapped> {
         match &self.files {
-            MappedFiles::Rings(rings) => rings.mapped(),
-            MappedFiles::Control(control) => control.mapped(),
+            MappedFiles::Rings(rings) => Some(rings.mapped()),
+            MappedFiles::Control(control) => control.as_ref().map(ServerControl::mapped),
         }
     }
 
@@ -127,6 +141,14 @@ impl ClientChannel {
                 ServerSockets::create(control, &memory.directory, service, client)
                     .map(Self::Sockets)
             }
+        }
+    }
+
+    /// Whether the server has mapped a file that the client can write.
+    pub(super) fn shares_memory(&self) -> bool {
+        match self {
+            Self::Rings(_) => true,
+            Self::Sockets(sockets) => sockets.has_control(),
         }
     }
 

@@ -148,13 +148,22 @@ impl ServerRings {
 pub(crate) struct ServerControl(Area);
 
 impl ServerControl {
+    /// Only creates the file.
+    pub(crate) fn create_file(
+        directory: &mut Directory,
+        service: Service,
+        client: Credentials,
+    ) -> io::Result<()> {
+        directory.create(control_file(service), CONTROL_FILE_BYTES, client)
+    }
+
     /// Creates and maps the file.
     pub(crate) fn create(
         directory: &mut Directory,
         service: Service,
         client: Credentials,
     ) -> io::Result<Self> {
-        directory.create(control_file(service), CONTROL_FILE_BYTES, client)?;
+        Self::create_file(directory, service, client)?;
         let file = directory.files().last().ok_or(io::ErrorKind::NotFound)?;
         Ok(Self(map_one(file)?))
     }

@@ -29,7 +29,8 @@ pub(crate) struct ServerSockets {
     replies_to: SocketAddrUnix,
     events_to: SocketAddrUnix,
     client: Credentials,
-    control: ServerControl,
+    /// `None` if the server does not map it.
+    control: Option<ServerControl>,
     /// Whether the kernel refuses descriptors that are sent to these sockets.
     refuses_descriptors: bool,
 }
@@ -51,7 +52,7 @@ impl ServerSockets {
     /// Creates the sockets of one connection. `directory`: the path of the directory with its
     /// control file.
     pub(crate) fn create(
-        control: ServerControl,
+        control: Option<ServerControl>,
         directory: &str,
         service: Service,
         client: Credentials,
@@ -151,23 +152,33 @@ impl ServerSockets {
         scratch: &mut Scratch,
     ) -> Result<(), Errno> {
         send(self.events.as_fd(), scratch.encode(event), &self.events_to)?;
-        self.control.count_sent_event();
+        if let Some(control) = &self.control {
+            control.count_sent_event();
+        }
         Ok(())
     }
 
     /// The number of events in the client's socket, according to the client.
     pub(crate) fn unread_events(&self) -> u32 {
-        self.control.unread_events()
+        self.control
+            .as_ref()
+            .map_or(0, ServerControl::unread_events)
     }
 
     /// Sets the flow-control word, which limits what the client may send.
     pub(crate) fn set_flow_control(&self, value: u32) {
-        self.control.set_flow_control(value);
+        if let Some(control) = &self.control {
+            control.set_flow_control(value);
+        }
     }
 
     /// Whether the client has truncated the control file.
     pub(crate) fn is_broken(&self) -> bool {
-        self.control.is_broken()
+        self.control.as_ref().is_some_and(ServerControl::is_broken)
+    }
+
+    pub(crate) fn has_control(&self) -> bool {
+        self.control.is_some()
     }
 }
 

@@ -175,7 +175,7 @@ impl Handshakes {
         if owner != pending.peer.owner && !resources.transfer(now, &mut pending.peer, owner) {
             return self.refuse(pending, Errno::AGAIN, resources);
         }
-        if !resources.create_files(&pending.peer) {
+        if !resources.create_files(&pending.peer, &policy.rules) {
             self.tell_refused(&pending.peer, "no thread can be started for its user");
             return self.refuse(pending, Errno::AGAIN, resources);
         }

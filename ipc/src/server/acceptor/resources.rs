@@ -13,13 +13,13 @@ use std::{
 
 use crate::{
     server::{
-        Limits, ServerSettings,
+        AccessRules, Limits, ServerSettings,
         files::{FileJob, FileOutcome, Files, ForConnection},
         peer::LocalPeer,
         quota::{ConnectionQuota, QuotaOwner},
         slots::SLOTS,
         stream::{Closer, Descriptors},
-        transport::ClientChannel,
+        transport::{ChannelKind, ClientChannel},
         user_threads::UserThreads,
     },
     setup::Transport,
@@ -90,13 +90,19 @@ impl Resources {
     }
 
     /// Has the owner's thread create the files. Returns `false` if it cannot take the job.
-    pub(super) fn create_files(&mut self, peer: &LocalPeer) -> bool {
+    pub(super) fn create_files(&mut self, peer: &LocalPeer, rules: &AccessRules) -> bool {
+        let kind = match self.transport {
+            _ if !rules.trusts(peer.credentials) => ChannelKind::UnmappedSockets,
+            Transport::SharedMemory => ChannelKind::Rings,
+            Transport::Socket => ChannelKind::Sockets,
+        };
         let create = FileJob::Create {
+            kind,
             service: peer.service,
             client: peer.credentials,
             descriptor: peer.socket.as_raw_fd(),
         };
-        let new = || Files::new(self.shared.clone(), self.transport, self.running.clone());
+        let new = || Files::new(self.shared.clone(), self.running.clone());
         self.files.begin(peer.owner, job(peer, create), new)
     }
 

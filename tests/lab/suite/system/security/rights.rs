@@ -2,6 +2,7 @@
 //! daemon.
 
 use std::{
+    fs,
     io::{Read as _, Write as _},
     os::{
         linux::net::SocketAddrExt as _,
@@ -29,6 +30,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [DebianCorosync] no_client_talks_to_another_users_program_in_place_of_the_daemon,
         [DebianCorosync] a_user_who_takes_the_name_of_the_admin_socket_is_named,
         [DebianCorosync] metrics_and_history_need_a_right,
+        [DebianCorosync] the_daemon_maps_no_file_of_a_user_who_may_only_read,
     ]
 }
 
@@ -272,4 +274,29 @@ fn metrics_and_history_need_a_right() {
     assert_eq!(cluster.network().node(1).enter(both), ["403"; 5]);
     grant(&cluster, "read");
     assert_eq!(cluster.network().node(1).enter(both), ["200"; 5]);
+}
+
+/// A user who frees such a file slowly can stall the daemon in a page fault until it is evicted.
+fn the_daemon_maps_no_file_of_a_user_who_may_only_read() {
+    let mut cluster = alone();
+    let maps = format!("/proc/{}/maps", cluster.node_mut(1).daemon().pid());
+    let cmapctl = "/usr/sbin/corosync-cmapctl";
+    for (right, is_mapped) in [("read", false), ("use", true)] {
+        grant(&cluster, right);
+        let mut command = cluster.command(1, "setpriv");
+        command
+            .args(AS_OUTSIDER)
+            .args(["stdbuf", "-oL", cmapctl, "-t", "my.key"]);
+        let mut tracker = Program::start(&mut command);
+        tracker.wait("its prompt", |line| line.contains("finish").then_some(()));
+        let set = cluster.run_on(1, cmapctl, ["-s", "my.key", "str", right]);
+        assert!(set.status.success(), "{set:?}");
+        tracker.wait("an event", |line| line.ends_with(right).then_some(()));
+        let mapped = fs::read_to_string(&maps).expect("the daemon runs");
+        assert_eq!(
+            mapped.contains(&format!("/{OUTSIDER}/qb-")),
+            is_mapped,
+            "{right}"
+        );
+    }
 }
