@@ -312,6 +312,18 @@ fn revoke(daemon: &Daemon, name: &str, as_json: bool) -> Result<Exit, Failure> {
     .print(as_json)
 }
 
+/// A removed node stays a voter until the others have stored the new votes, and a key rotation needs
+/// all voters. If another node is absent, there is nothing to wait for.
+fn await_end_of_vote(daemon: &Daemon, removed: Option<u32>) {
+    let is_decided = |state: &NodeState| {
+        let is_gone = removed.is_none_or(|node| !state.nodes.contains_key(&node));
+        let mut others = state.nodes.keys().filter(|node| Some(**node) != removed);
+        is_gone || others.any(|node| !state.is_member(*node))
+    };
+    // If this fails, so does the rotation, which says what to do.
+    drop(command::wait_for_ring(daemon, REMOVAL_MAX, is_decided));
+}
+
 fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Exit, Failure> {
     let mut file = File::read(daemon)?;
     let NodeEntry { index, nodeid } = file.find(name)?;
@@ -367,6 +379,7 @@ fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Ex
              rotate` on another node."
                 .to_owned()
         } else {
+            await_end_of_vote(daemon, nodeid);
             key::rotate_after_removal(daemon)
         });
     }

@@ -15,7 +15,8 @@ use std::{
 };
 
 use lab::{
-    Cluster, Ended, Flavour, HANG, Network, NodeNumber, Spec, eventually, sandbox, system_tests,
+    Cluster, Ended, Flavour, HANG, Network, NodeNumber, Program, Spec, StateFault, eventually,
+    sandbox, system_tests,
 };
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -35,6 +36,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [] a_node_that_was_away_gets_the_newer_configuration_although_it_does_not_know_all_nodes,
         [] running_nodes_are_removed_down_to_one_that_has_quorum,
         [] a_removal_says_why_it_cannot_rotate_the_key,
+        [] the_key_is_rotated_after_a_removal_whose_votes_are_stored_late,
         [] a_change_is_applied_everywhere_or_nowhere,
         [] nodes_keep_their_own_local_settings_through_changes_and_catching_up,
         [] a_change_is_made_neither_from_an_older_file_nor_without_quorum,
@@ -407,6 +409,27 @@ fn a_removal_says_why_it_cannot_rotate_the_key() {
     );
     cluster.start_node(4);
     wait_members(&cluster, &[1, 2, 3, 4]);
+}
+
+fn the_key_is_rotated_after_a_removal_whose_votes_are_stored_late() {
+    let mut cluster = prepare(&Spec {
+        flavour: Flavour::Ours,
+        totem: "\n[quorum]\nprovider = \"corosync_votequorum\"\n".to_owned(),
+        ..Spec::default()
+    });
+    cluster.node_mut(2).put_state_on_tmpfs();
+    start_nodes(&mut cluster, &[1, 2, 3]);
+    cluster.wait_quorum(&[1, 2, 3]);
+    cluster.node_mut(3).kill();
+    wait_members(&cluster, &[1, 2]);
+    cluster.node_mut(2).break_state(StateFault::ReadOnly);
+    let mut command = cluster.command(1, sandbox::program("corosyncctl"));
+    let removal = Program::start(command.args(["node", "remove", "node3"]));
+    cluster.node(2).wait_log("configuration reloaded");
+    cluster.node(2).wait_log("Read-only");
+    cluster.node_mut(2).fix_state(StateFault::ReadOnly);
+    let said = removal.whole_output().join("\n");
+    assert!(said.contains("The cluster key was rotated"), "{said}");
 }
 
 fn a_node_that_was_away_gets_the_newer_configuration_although_it_does_not_know_all_nodes() {
