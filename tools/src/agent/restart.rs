@@ -6,7 +6,9 @@
 //! the agent or a reboot.
 
 use std::{
-    fs, thread,
+    fs,
+    path::Path,
+    thread,
     time::{Duration, Instant},
 };
 
@@ -43,6 +45,7 @@ const FAILURE: &str = "/var/lib/corosync-agent/status/failure";
 /// The daemon's exit status after its machine was restored from a memory snapshot.
 const EXIT_RESTORED: &str = "32";
 
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// How long resources may take to stop and start. Pacemaker's unit allows as much for a shutdown.
 const TRANSITION_MAX: Duration = Duration::from_secs(30 * 60);
@@ -61,9 +64,18 @@ enum RestartPhase {
 }
 
 pub(super) fn run() -> Result<(), Failure> {
+    // After a failure, a file that starts this service may still be there.
+    serve().inspect_err(|_| thread::sleep(RETRY_INTERVAL))
+}
+
+fn serve() -> Result<(), Failure> {
     let exists = |path| fs::symlink_metadata(path).is_ok();
     if exists(JOURNAL) || exists(STEP) {
         conclude(Err(Failure::new("its agent was interrupted")))?;
+    }
+    // Only a compromised daemon would leave a directory there. It is no request.
+    if Path::new(REQUEST).is_dir() {
+        fs::remove_dir_all(REQUEST)?;
     }
     if exists(REQUEST) {
         // The step comes first, so that the tool never sees a moment without either.

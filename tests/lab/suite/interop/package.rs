@@ -341,6 +341,11 @@ fn the_unit_keeps_a_compromised_daemon_from_running_commands_as_root() {
     machine
         .0
         .wait(1, "grep -q ring /var/log/cluster/corosync.log");
+    // The agent is started again for as long as this exists.
+    machine.run(
+        "mkdir -p /var/lib/corosync/planted/inner && cd /var/lib/corosync && mv planted restart",
+    );
+    machine.0.wait(1, "! test -e /var/lib/corosync/restart");
     // Not by `_COMM`: for a while, journald may remember the name that the process had before
     // systemd executed the daemon.
     machine.0.wait(
