@@ -292,7 +292,7 @@ fn the_unit_keeps_a_compromised_daemon_from_running_commands_as_root() {
         "busctl --address=unix:path=/run/dbus/system_bus_socket list",
         "test -S /run/docker.sock || test -S /var/run/docker.sock",
         "test -S /var/lib/incus/unix.socket",
-        "test -n \"$(find /run /var -type s ! -name notify ! -path '*/journal/socket' ! -name dev-log)\"",
+        "test -n \"$(find /run /var -type s -writable ! -name notify ! -path '*/journal/socket' ! -name dev-log)\"",
         "ls /proc/*/root/run/systemd/private",
         "touch /var/lib/corosync-agent/planted",
         "touch /var/lib/corosync-agent/status/planted",
@@ -316,7 +316,7 @@ fn the_unit_keeps_a_compromised_daemon_from_running_commands_as_root() {
              >>corosync/corosync.conf &&
          echo nameserver 127.0.0.1 >/run/resolvconf/resolv.conf && ln -sf /run/resolvconf/resolv.conf resolv.conf &&
          systemctl start dbus && systemd-run --service-type=exec --property CapabilityBoundingSet= sleep infinity &&
-         for socket in /run/docker.sock /var/lib/incus/unix.socket; do
+         for socket in /run/docker.sock /var/lib/incus/unix.socket /var/lib/sss/pipes/private/pam /run/NetworkManager/private-dhcp; do
              systemd-run --socket-property ListenStream=$socket true || exit
          done",
     );
