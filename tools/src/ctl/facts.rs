@@ -50,11 +50,11 @@ fn of_cluster(daemon: &Daemon, scope: Scope<'_>) -> Result<Facts, Failure> {
     let unix_ms = |time: Timestamp| u64::try_from(time.as_millisecond()).unwrap_or(0);
     match scope {
         Scope::Node => match client.node() {
-            Err(ClientError::NotRunning { .. }) if daemon.is_original() => of_original(daemon),
+            Err(error) if runs_original(daemon, &error) => of_original(daemon),
             state => Ok(local(state?)),
         },
         Scope::History { since, state_dir } => match client.history(unix_ms(since)) {
-            Err(ClientError::NotRunning { .. }) if daemon.is_original() => of_original(daemon),
+            Err(error) if runs_original(daemon, &error) => of_original(daemon),
             Err(ClientError::NotRunning { .. }) => {
                 let directory = state_dir.join(config::HISTORY_DIRECTORY);
                 let state = stored(&directory, unix_ms(since)).map_err(|error| {
@@ -77,7 +77,7 @@ fn of_cluster(daemon: &Daemon, scope: Scope<'_>) -> Result<Facts, Failure> {
                 Ok(members) => members.into(),
                 // It runs, and has refused.
                 Err(error @ ClientError::Daemon(_)) => return Err(error.into()),
-                Err(ClientError::NotRunning { .. }) if daemon.is_original() => of_original(daemon)?,
+                Err(error) if runs_original(daemon, &error) => of_original(daemon)?,
                 Err(error) => {
                     return Ok(Facts {
                         no_daemon: Some(no_daemon::reasons(daemon, &error)),
@@ -90,6 +90,14 @@ fn of_cluster(daemon: &Daemon, scope: Scope<'_>) -> Result<Facts, Failure> {
             Ok(facts)
         }
     }
+}
+
+/// corosync has no admin socket, so any user can take that name.
+fn runs_original(daemon: &Daemon, error: &ClientError) -> bool {
+    matches!(
+        error,
+        ClientError::NotRunning { .. } | ClientError::Impostor(_)
+    ) && daemon.is_original()
 }
 
 fn of_original(daemon: &Daemon) -> Result<Facts, Failure> {

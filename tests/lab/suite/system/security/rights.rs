@@ -30,6 +30,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [DebianCorosync] no_client_talks_to_another_users_program_in_place_of_the_daemon,
         [DebianCorosync] a_user_who_takes_the_name_of_the_admin_socket_is_named,
         [DebianCorosync] metrics_and_history_need_a_right,
+        [DebianCorosync] doctor_checks_corosync_although_a_user_listens_on_the_admin_socket,
         [DebianCorosync] the_daemon_maps_no_file_of_a_user_who_may_only_read,
     ]
 }
@@ -299,4 +300,32 @@ fn the_daemon_maps_no_file_of_a_user_who_may_only_read() {
             "{right}"
         );
     }
+}
+
+fn doctor_checks_corosync_although_a_user_listens_on_the_admin_socket() {
+    const SQUATTER: &str = "
+import signal, socket
+name = socket.socket(socket.AF_UNIX)
+name.bind(b'\\0corosync-admin')
+name.listen()
+print('listens', flush=True)
+signal.pause()
+";
+    let cluster = Cluster::start(Spec {
+        flavour: Flavour::Debian,
+        nodes: 1,
+        ..Spec::default()
+    });
+    let mut command = cluster.command(1, "setpriv");
+    command
+        .args(AS_OUTSIDER)
+        .args(["/usr/bin/python3", "-c", SQUATTER]);
+    let mut squatter = Program::start(&mut command);
+    squatter.wait_line("listens");
+    let report = cluster.run_on(1, sandbox::program("corosyncctl"), ["doctor"]);
+    let said = String::from_utf8_lossy(&report.stdout);
+    assert!(
+        said.contains("the original corosync runs here"),
+        "{report:?}"
+    );
 }
