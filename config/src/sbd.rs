@@ -8,8 +8,9 @@ use crate::{parser::file::read_text, settings::Config};
 /// An sbd that starts with `corosync.service`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Sbd {
-    /// `SBD_WATCHDOG_TIMEOUT`. With a disk, sbd uses the value on the disk instead.
-    pub watchdog: Duration,
+    /// `SBD_WATCHDOG_TIMEOUT`, or the option `-1`. With a disk, sbd uses the value on the disk
+    /// instead. `None` if it cannot be read or understood.
+    pub watchdog: Option<Duration>,
     /// Without a disk, sbd resets the machine whenever it doubts the daemon, pacemaker or quorum.
     pub is_diskless: bool,
 }
@@ -39,38 +40,53 @@ impl Sbd {
         if !(has_systemd && (is_enabled || Path::new(PID_FILE).exists())) {
             return None;
         }
-        let text = FILES
-            .iter()
-            .find_map(|path| read_text(Path::new(path)).ok());
-        Some(Self::parse(&text.unwrap_or_default()))
+        let text = match FILES.iter().map(Path::new).find(|path| path.exists()) {
+            Some(path) => read_text(path).ok(),
+            None => Some(String::new()),
+        };
+        let unknown = Self {
+            watchdog: None,
+            is_diskless: true,
+        };
+        Some(text.map_or(unknown, |text| Self::parse(&text)))
     }
 
     fn parse(text: &str) -> Self {
         let value = |name: &str| {
-            let last = text
-                .lines()
-                .rev()
-                .find_map(|line| line.trim().strip_prefix(name)?.strip_prefix('='));
+            let last = text.lines().rev().find_map(|line| {
+                line.trim()
+                    .strip_prefix(name)?
+                    .trim_start()
+                    .strip_prefix('=')
+            });
             last.unwrap_or_default().trim_matches(['"', '\'', ' '])
         };
-        let seconds = value("SBD_WATCHDOG_TIMEOUT")
-            .trim_end_matches('s')
-            .parse::<u32>();
+        let mut timeout = value("SBD_WATCHDOG_TIMEOUT");
+        let mut options = value("SBD_OPTS").split_whitespace();
+        while let Some(option) = options.next() {
+            match option.strip_prefix("-1") {
+                Some("") => timeout = options.next().unwrap_or(option),
+                Some(attached) => timeout = attached,
+                None => {}
+            }
+        }
         let has_option = value("SBD_OPTS")
             .split_whitespace()
             .any(|word| word.starts_with("-d"));
         Self {
-            watchdog: seconds.map_or(DEFAULT_WATCHDOG, |seconds| {
-                Duration::from_secs(seconds.into())
-            }),
+            watchdog: if timeout.is_empty() {
+                Some(DEFAULT_WATCHDOG)
+            } else {
+                parse_timeout(timeout)
+            },
             is_diskless: !value("SBD_DEVICE").starts_with('/') && !has_option,
         }
     }
 
     /// The longest time from a hang of the daemon, or a membership without quorum, to the reset by
-    /// a diskless sbd.
-    pub fn reset_max(self) -> Duration {
-        self.watchdog + REACTION
+    /// a diskless sbd. `None` if its timeout is not known.
+    pub fn reset_max(self) -> Option<Duration> {
+        Some(self.watchdog? + REACTION)
     }
 
     /// Why the failure detection of this configuration is too fast for this sbd, and what to do.
@@ -96,8 +112,10 @@ impl Sbd {
     /// Why sbd would reset a healthy node as soon as it has this configuration, and what to do.
     pub fn objection_to(self, config: &Config) -> Option<String> {
         let device = config.qdevice()?;
+        // An unknown timeout is a finding of its own, and no reason to refuse a reload.
+        let watchdog = self.watchdog?;
         // sbd compares whole seconds, and does not see arbiters.
-        if !self.is_diskless || device.sync_timeout.as_secs() <= self.watchdog.as_secs() {
+        if !self.is_diskless || device.sync_timeout.as_secs() <= watchdog.as_secs() {
             return None;
         }
         Some(format!(
@@ -105,14 +123,50 @@ impl Sbd {
              SBD_WATCHDOG_TIMEOUT ({} s): lower sync_timeout, raise sbd's timeout and restart the \
              cluster, or use an arbiter",
             device.sync_timeout.as_millis(),
-            self.watchdog.as_secs()
+            watchdog.as_secs()
         ))
     }
+}
+
+/// sbd reads a time with Pacemaker's units, and rounds it down to seconds.
+fn parse_timeout(text: &str) -> Option<Duration> {
+    let digits = text.trim_end_matches(char::is_alphabetic);
+    let number = u64::from(digits.trim().parse::<u32>().ok()?);
+    let seconds = match text[digits.len()..].to_ascii_lowercase().as_str() {
+        "ms" | "msec" => number / 1_000,
+        "" | "s" | "sec" => number,
+        "m" | "min" => number * 60,
+        "h" | "hr" => number * 3_600,
+        _ => return None,
+    };
+    Some(Duration::from_secs(seconds))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_timeout_is_understood_or_unknown_but_never_taken_for_the_default() {
+        for text in [
+            "SBD_WATCHDOG_TIMEOUT=1min",
+            "SBD_WATCHDOG_TIMEOUT = 60000ms",
+            "SBD_OPTS=\"-v -1 60\"\nSBD_WATCHDOG_TIMEOUT=5",
+            "SBD_OPTS=-160",
+        ] {
+            assert_eq!(
+                Sbd::parse(text).watchdog,
+                Some(Duration::from_secs(60)),
+                "{text}"
+            );
+        }
+        for text in [
+            "SBD_WATCHDOG_TIMEOUT=$LONG",
+            "SBD_WATCHDOG_TIMEOUT=60 # long",
+        ] {
+            assert_eq!(Sbd::parse(text).watchdog, None, "{text}");
+        }
+    }
 
     #[test]
     fn the_last_assignment_counts_and_a_comment_does_not() {
@@ -122,14 +176,14 @@ mod tests {
         assert_eq!(
             sbd,
             Sbd {
-                watchdog: Duration::from_secs(15),
+                watchdog: Some(Duration::from_secs(15)),
                 is_diskless: true
             }
         );
         assert_eq!(
             Sbd::parse("SBD_DEVICE=\"\""),
             Sbd {
-                watchdog: DEFAULT_WATCHDOG,
+                watchdog: Some(DEFAULT_WATCHDOG),
                 is_diskless: true
             }
         );

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use config::sbd::Sbd;
-use corosync_client::cmap::Value;
+use corosync_client::{CsError, Error, cmap::Value};
 use jiff::SignedDuration;
 
 use crate::{local_daemon::Daemon, pacemaker::Cib, program, proxmox};
@@ -25,9 +25,15 @@ pub(crate) fn hazards(daemon: &Daemon) -> Vec<String> {
     let Some(sbd) = diskless_sbd(daemon) else {
         return Vec::new();
     };
+    let unknown = sbd.watchdog.is_none().then(|| {
+        "sbd's watchdog timeout cannot be read, so it is not known whether pacemaker waits long \
+         enough: write SBD_WATCHDOG_TIMEOUT as a plain number of seconds"
+            .to_owned()
+    });
     let timeout = Cib::read().ok().and_then(|cib| cib.watchdog_timeout);
     let too_short = timeout.and_then(|timeout| short_fencing_timeout(sbd, &timeout));
     [
+        unknown,
         too_short,
         automatic_restart(sbd),
         objection_to_leaving(daemon),
@@ -46,28 +52,27 @@ pub(crate) fn lacks_fence_reaction(daemon: &Daemon) -> bool {
 
 /// Why no node of this cluster may stop, even in an orderly way.
 pub(crate) fn objection_to_leaving(daemon: &Daemon) -> Option<String> {
-    let sbd = diskless_sbd(daemon)?;
-    let two_node = daemon.cmap().ok()?.get("quorum.two_node").ok()?;
-    (two_node == Value::U8(1)).then(|| objection_to_two_node(sbd))
+    diskless_sbd(daemon)?;
+    match daemon.cmap().and_then(|cmap| cmap.get("quorum.two_node")) {
+        Ok(Value::U8(1)) => Some(TWO_NODE_RESETS.to_owned()),
+        Ok(_) | Err(Error::Service(CsError::NotExist)) => None,
+        Err(error) => Some(format!(
+            "cannot check quorum.two_node, with which diskless sbd resets a lone node: {error}"
+        )),
+    }
 }
 
-pub(crate) fn objection_to_two_node(sbd: Sbd) -> String {
-    format!(
-        "with quorum.two_node, diskless sbd resets a node {} s after the other one has gone: use \
-         an arbiter, or give sbd a disk",
-        sbd.watchdog.as_secs()
-    )
-}
+pub(crate) const TWO_NODE_RESETS: &str = "with quorum.two_node, diskless sbd resets a node soon \
+    after the other one has gone: use an arbiter, or give sbd a disk";
 
 /// Why the ring must not wait so long for a paused node.
 pub(crate) fn objection_to_pause(daemon: &Daemon, pause: Duration) -> Option<String> {
     // The node would also keep its membership for all that time if it were cut off, so sbd would
     // not reset it when the others give up on it.
-    if let Some(sbd) = diskless_sbd(daemon) {
+    if diskless_sbd(daemon).is_some() {
         return Some(format!(
-            "diskless sbd needs a silent node to reset itself within {} s, also during a pause of \
+            "diskless sbd needs a silent node to reset itself in time, also during a pause of \
              {} s: stop corosync on that node instead",
-            sbd.reset_max().as_secs(),
             pause.as_secs()
         ));
     }
@@ -77,29 +82,38 @@ pub(crate) fn objection_to_pause(daemon: &Daemon, pause: Duration) -> Option<Str
 /// Pacemaker accepts any value from sbd's own timeout on. corosync's slow failure detection often
 /// hides that this is too short.
 fn short_fencing_timeout(sbd: Sbd, setting: &str) -> Option<String> {
-    let setting = parse_time(setting)?;
+    let watchdog = sbd.watchdog?;
+    let reset_max = sbd.reset_max()?;
+    let Some(setting) = parse_time(setting) else {
+        return Some(format!(
+            "stonith-watchdog-timeout is {setting:?}, which is not understood here: write it as a \
+             number of seconds, at least {}",
+            reset_max.as_secs()
+        ));
+    };
     // A negative value means twice sbd's timeout, and zero that pacemaker does not rely on the
     // watchdog.
     let timeout = if setting.is_negative() {
-        2 * sbd.watchdog
+        2 * watchdog
     } else {
         setting.unsigned_abs()
     };
-    if timeout.is_zero() || timeout >= sbd.reset_max() {
+    if timeout.is_zero() || timeout >= reset_max {
         return None;
     }
     Some(format!(
         "pacemaker takes a node for fenced after {} s, but with SBD_WATCHDOG_TIMEOUT={} its reset \
          can take {} s: run crm_attribute --name stonith-watchdog-timeout --update {}",
         timeout.as_secs(),
-        sbd.watchdog.as_secs(),
-        sbd.reset_max().as_secs(),
-        sbd.reset_max().max(2 * sbd.watchdog).as_secs()
+        watchdog.as_secs(),
+        reset_max.as_secs(),
+        reset_max.max(2 * watchdog).as_secs()
     ))
 }
 
 /// systemd restarts sbd together with the daemon, which ends its countdown.
 fn automatic_restart(sbd: Sbd) -> Option<String> {
+    let reset_max = sbd.reset_max()?;
     let property = |name| {
         program::run(&[
             "systemctl",
@@ -112,11 +126,11 @@ fn automatic_restart(sbd: Sbd) -> Option<String> {
         .ok()
     };
     let delay = parse_time(&property("RestartUSec")?)?.unsigned_abs();
-    (property("Restart")?.trim() != "no" && delay <= sbd.reset_max()).then(|| {
+    (property("Restart")?.trim() != "no" && delay <= reset_max).then(|| {
         format!(
             "systemd restarts a failed daemon after {delay:?}, which disarms sbd before its reset \
              after up to {} s: remove Restart= with systemctl edit corosync",
-            sbd.reset_max().as_secs()
+            reset_max.as_secs()
         )
     })
 }
@@ -138,11 +152,12 @@ mod tests {
     fn pacemaker_must_wait_for_the_watchdog_and_for_sbds_reaction() {
         let is_short = |watchdog, setting| {
             let sbd = Sbd {
-                watchdog: Duration::from_secs(watchdog),
+                watchdog: Some(Duration::from_secs(watchdog)),
                 is_diskless: true,
             };
             short_fencing_timeout(sbd, setting).is_some()
         };
+        assert!(is_short(5, "soon"));
         for setting in ["10", "10s", "1min 10s", "-1", "0"] {
             assert!(!is_short(5, setting), "{setting}");
         }

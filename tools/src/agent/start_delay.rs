@@ -23,6 +23,10 @@ use crate::{Failure, pacemaker, say};
 /// Enough for a fence agent and the usual delay in a pair.
 const FENCE_AGENT_MAX: Duration = Duration::from_secs(30);
 
+/// For a timeout that cannot be read. A wait that is too long delays a node that has failed anyway,
+/// but one that is too short allows two writers.
+const UNKNOWN_MAX: Duration = Duration::from_secs(300);
+
 /// Pacemaker does not answer without the daemon, but keeps its configuration here.
 const STORED_CIB: &str = "/var/lib/pacemaker/cib/cib.xml";
 
@@ -74,9 +78,9 @@ fn wait_while(unit: Unit<'_>, ended: Duration, limit: Duration) -> Result<(), Fa
 
 /// With a disk, sbd acts only when the others have missed this node and have written their message.
 fn reset_max() -> Duration {
-    let watchdog = Sbd::of_this_machine().map_or(Duration::ZERO, Sbd::reset_max);
-    let eviction = configuration().map_or(Duration::ZERO, |it| it.executive.links.peer_timeout);
-    eviction + watchdog + FENCE_AGENT_MAX
+    let watchdog = Sbd::of_this_machine().and_then(Sbd::reset_max);
+    let eviction = configuration().map(|it| it.executive.links.peer_timeout);
+    eviction.unwrap_or(UNKNOWN_MAX) + watchdog.unwrap_or(UNKNOWN_MAX) + FENCE_AGENT_MAX
 }
 
 /// Whether another node has probably heard of the crash, and runs a fence agent. Safety does not

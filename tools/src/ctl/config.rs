@@ -446,7 +446,7 @@ impl File {
             })
         };
         (has_two_node(&self.text) && !has_two_node(&self.before))
-            .then(|| watchdog::objection_to_two_node(sbd))
+            .then(|| watchdog::TWO_NODE_RESETS.to_owned())
     }
 
     /// The configuration in use, as this node reads it.

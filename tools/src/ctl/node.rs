@@ -336,13 +336,10 @@ fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Ex
         )));
     }
     // A removed member's daemon exits by itself, so systemd would leave sbd running there.
-    if member.is_some()
-        && let Some(sbd) = watchdog::diskless_sbd(daemon)
-    {
+    if member.is_some() && watchdog::diskless_sbd(daemon).is_some() {
         return Err(Failure::new(format_args!(
-            "diskless sbd would reset {name} {} s after its daemon has exited: run `systemctl \
-             disable --now pacemaker corosync` there first",
-            sbd.watchdog.as_secs()
+            "diskless sbd would reset {name} after its daemon has exited: run `systemctl \
+             disable --now pacemaker corosync` there first"
         )));
     }
     file.removed = nodeid;

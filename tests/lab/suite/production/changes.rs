@@ -40,7 +40,7 @@ fn an_arbiter_is_added_and_removed_under_diskless_sbd() {
                 assert_refused(
                     testbed,
                     command,
-                    "resets a node 5 s after the other one has gone",
+                    "resets a node soon after the other one has gone",
                 );
             }
             assert_refused(
@@ -67,7 +67,7 @@ fn an_arbiter_is_added_and_removed_under_diskless_sbd() {
             assert_refused(
                 testbed,
                 "corosyncctl config set quorum.two_node true",
-                "diskless sbd resets a node 5 s",
+                "diskless sbd resets a node soon",
             );
             testbed.outlast_watchdog()
         },
@@ -85,7 +85,7 @@ fn what_would_trip_the_watchdog_is_refused_and_a_node_is_removed_and_added() {
         assert_refused(
             testbed,
             "corosyncctl pause-expected --for 30s",
-            "within 10 s, also during a pause of 30 s",
+            "in time, also during a pause of 30 s",
         );
         testbed.machines.run(
             1,
@@ -104,7 +104,7 @@ fn what_would_trip_the_watchdog_is_refused_and_a_node_is_removed_and_added() {
         let leaver = if testbed.writer().node == 3 { 2 } else { 3 };
         let remove = format!("corosyncctl node remove node{leaver}");
         testbed.machines.run(leaver, "systemctl stop pacemaker");
-        assert_refused(testbed, &remove, "5 s after its daemon has exited");
+        assert_refused(testbed, &remove, "after its daemon has exited");
         testbed
             .machines
             .run(leaver, "systemctl disable --now pacemaker corosync");
