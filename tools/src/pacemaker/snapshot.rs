@@ -126,8 +126,9 @@ impl Ticket {
     /// While pacemaker was stopped, booth could not tell it that the ticket has gone to another
     /// site. Granting it again would let both sites run the resources.
     fn is_still_held(&self, now: Timestamp, holder: Option<&str>) -> bool {
-        if self.holder.is_some() {
-            return self.holder.as_deref() == holder;
+        // If booth has not answered, then or now, it may have given the ticket away.
+        if self.holder.is_some() || self.state.contains_key(BOOTH_TERM) {
+            return holder.is_some() && self.holder.as_deref() == holder;
         }
         let expires = self
             .state
@@ -137,10 +138,12 @@ impl Ticket {
     }
 }
 
+/// Only booth writes this attribute of a ticket.
+const BOOTH_TERM: &str = "term";
+
 /// Asks booth which site holds a ticket.
 fn holder(ticket: &str, state: &Attributes) -> Option<String> {
-    // Only booth writes this attribute.
-    state.get("term")?;
+    state.get(BOOTH_TERM)?;
     let instance = state.get("booth-cfg-name").map_or("booth", String::as_str);
     let list = Program::new(&["booth", "list", "-c", instance])
         .within(Duration::from_secs(5))
@@ -170,6 +173,18 @@ fn boot_id() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_ticket_of_booth_is_not_held_if_booth_has_not_answered() {
+        let ticket = Ticket {
+            name: "site".to_owned(),
+            state: [(BOOTH_TERM.to_owned(), "1".to_owned())].into(),
+            holder: None,
+        };
+        for holder in [None, Some("192.0.2.9")] {
+            assert!(!ticket.is_still_held(Timestamp::UNIX_EPOCH, holder));
+        }
+    }
 
     #[test]
     fn a_ticket_that_may_have_gone_to_another_site_is_not_held() {
