@@ -172,7 +172,7 @@ impl Checks {
             self.fault(format!(
                 "dlm has active lockspaces, which end with corosync; stop their users: {lockspaces}"
             ));
-        } else if program::run(&["pidof", "dlm_controld"]).is_ok() {
+        } else if is_running("dlm_controld")? {
             self.fault(
                 "dlm_controld is running, and would fence the nodes that stop first; run \
                  systemctl stop dlm, or stop its resource",
@@ -413,6 +413,12 @@ fn cluster_wide_settings(text: &ConfigText) -> String {
 /// `None` if it is absent or has syntax errors. The target's own test reports those.
 fn read(path: &str) -> Option<ConfigText> {
     ConfigText::new(&config::text_of(Path::new(path)).ok()?, Path::new(path)).ok()
+}
+
+/// Only the status 1 of `pidof` means that there is no such process.
+fn is_running(name: &str) -> Result<bool, Failure> {
+    let pids = program::run(&["sh", "-c", r#"pidof "$0" || [ $? = 1 ]"#, name])?;
+    Ok(!pids.trim().is_empty())
 }
 
 fn names_in(directory: &str) -> Vec<String> {
