@@ -89,13 +89,14 @@ fn rotate(daemon: &Daemon, force: bool, as_json: bool) -> Result<Exit, Failure> 
 /// removal stands in any case.
 pub(super) fn rotate_after_removal(daemon: &Daemon) -> String {
     const KNOWN: &str = "warning: the removed node still has the cluster key";
-    if is_readable(daemon).is_ok_and(|is_readable| is_readable) {
+    let is_readable = is_readable(daemon);
+    if matches!(is_readable, Ok(true)) {
         return format!(
             "{KNOWN}, and could read a rotation, because totem.crypto_cipher is none. Copy a new \
              key file to all nodes over ssh, and run `corosyncctl reload`."
         );
     }
-    let reason = match request_rotation(daemon, false) {
+    let reason = match is_readable.and_then(|_| request_rotation(daemon, false)) {
         Ok(()) => {
             return "The cluster key was rotated, so the removed node's is worthless.".to_owned();
         }
