@@ -171,8 +171,8 @@ fn ring(state: &NodeState, out: &mut Metrics) {
         .help("Smoothed token hold time on this node.")
         .value(ring.token_hold_us as f64 / 1e6);
     out.gauge("token_age_seconds")
-        .help("Time since the last token.")
-        .value(ring.token_ms_ago.unwrap_or(0) as f64 / 1e3);
+        .help("Time since the last token; NaN before the first.")
+        .value(ring.token_ms_ago.map_or(f64::NAN, |ms| ms as f64 / 1e3));
     out.gauge("frame_size_bytes")
         .help("Largest frame size that reaches all members.")
         .value(ring.frame_bytes as f64);
@@ -271,8 +271,10 @@ fn links(state: &NodeState, out: &mut Metrics) {
         .help("0 good, 1 doubtful, 2 suspect, 3 poor.")
         .per_link(state, |link| link.quality as u8);
     out.gauge("link_latency_seconds")
-        .help("Smoothed round-trip time.")
-        .per_link(state, |link| link.rtt_us.unwrap_or(0) as f64 / 1e6);
+        .help("Smoothed round-trip time; NaN if it is not known.")
+        .per_link(state, |link| {
+            link.rtt_us.map_or(f64::NAN, |us| us as f64 / 1e6)
+        });
     out.gauge("link_latency_max_seconds")
         .help("Maximum round-trip time.")
         .per_link(state, |link| link.rtt_max_us as f64 / 1e6);
@@ -283,8 +285,10 @@ fn links(state: &NodeState, out: &mut Metrics) {
         .help("Loss to the peer.")
         .per_link(state, |link| f64::from(link.lost_to_percent) / 1e2);
     out.gauge("link_mtu_bytes")
-        .help("Path MTU to the peer.")
-        .per_link(state, |link| link.mtu_bytes.unwrap_or(0) as f64);
+        .help("Path MTU to the peer; NaN while the link is down.")
+        .per_link(state, |link| {
+            link.mtu_bytes.map_or(f64::NAN, |bytes| bytes as f64)
+        });
     out.gauge("link_state_age_seconds")
         .help("Time since it went up or down.")
         .per_link(state, |link| link.changed_ms_ago as f64 / 1e3);
