@@ -13,6 +13,7 @@ use std::{
     time::Duration,
 };
 
+use api::QuorumForce;
 use clap::{Args, Subcommand};
 use config::edit::{ConfigText, EditError, ListedNode};
 use corosync_client::admin::{Command, Node, NodeState};
@@ -179,8 +180,17 @@ impl File {
     fn into_original(self) -> Result<Self, Failure> {
         if !self.state.view.is_quorate {
             let text = "this partition has no quorum, so /etc/pve is read-only: start the absent \
-                        nodes, or if they are certainly powered off, run `pvecm expected` first";
+                        nodes, or if they are certainly powered off, run \
+                        `corosyncctl quorum force --permanent` first";
             return Err(Failure::with_code(text, Exit::NotQuorate as u8));
+        }
+        let force = self.state.quorum.as_ref().and_then(|quorum| quorum.force);
+        if force == Some(QuorumForce::Temporary) {
+            return Err(refused(
+                "quorum is forced only until the next reload, so this change could end it and get \
+                 the node reset: wait for the absent nodes, or run `corosyncctl quorum force \
+                 --permanent` first",
+            ));
         }
         let path = cluster_file::PATH;
         let text = ConfigText::new(&cluster_file::read()?, Path::new(path)).map_err(refused)?;
@@ -368,7 +378,7 @@ impl File {
             FileOwner::Daemon => self.lacking_member(daemon)?,
             FileOwner::Proxmox if force.is_set => Some(
                 "--force is not available on Proxmox VE, so nothing has changed: \
-                 `pvecm expected` forces quorum"
+                 `corosyncctl quorum force --permanent` forces quorum"
                     .to_owned(),
             ),
             FileOwner::Proxmox => cluster_file::objection(&self.before, &self.text),

@@ -12,6 +12,7 @@ pub(super) fn tests() -> Vec<Test> {
     system_tests![
         [MACHINES] a_change_that_is_refused_or_rejected_leaves_the_settings_as_they_were,
         [MACHINES] doctor_finds_a_copy_that_has_overtaken_its_original,
+        [MACHINES] a_change_does_not_end_forced_quorum,
     ]
 }
 
@@ -76,4 +77,21 @@ fn doctor_finds_a_copy_that_has_overtaken_its_original() {
     bed.await_configuration();
     bed.edit(2, SET_MAX_MESSAGES);
     bed.run(1, "! corosyncctl doctor --json | grep proxmox_file");
+}
+
+fn a_change_does_not_end_forced_quorum() {
+    let mut bed = Testbed::start(Setup::new(2));
+    bed.cut_power(2);
+    bed.await_condition(1, "pvecm status | grep 'Nodes: *1$'");
+    bed.run(1, "pvecm expected 1");
+    bed.await_health();
+    let set = "corosyncctl config set totem.token 4000";
+    let advice = "corosyncctl quorum force --permanent";
+    let refusal = bed.run(1, &format!("! {set}"));
+    assert!(refusal.contains(advice), "{refusal}");
+
+    bed.run(1, &format!("{advice} && {set}"));
+    bed.await_health();
+    bed.recover();
+    bed.await_configuration();
 }
