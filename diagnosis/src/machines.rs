@@ -392,7 +392,10 @@ fn qdevice_loss(state: &NodeState) -> Option<DeviceLoss> {
     let ring = state.events.iter().rfind(|it| it.kind() == Kind::Ring);
     let age = ring.map(|ring| Delta::millis(state.monotonic_ms) - Delta::millis(ring.monotonic_ms));
     let has_answered = state.ring.waits_for.is_none() && age.is_none_or(|age| age > RECONNECT);
-    if device.name.is_none() {
+    if device.model.is_none() && device.votes == 0 {
+        // `pvecm qdevice remove` can leave a registration behind, which counts for nothing.
+        None
+    } else if device.name.is_none() {
         Some(DeviceLoss::Stopped)
     } else if !device.is_alive {
         Some(DeviceLoss::Silent)

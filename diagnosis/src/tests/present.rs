@@ -360,15 +360,19 @@ fn each_reason_for_rejected_packets_has_its_remedy() {
 
 #[test]
 fn each_bad_state_of_the_quorum_device_is_a_warning_and_none_asks_for_another_device() {
+    let configured = Device {
+        model: Some("net".to_owned()),
+        ..Device::default()
+    };
     let good = Device {
         name: Some("Qdevice".to_owned()),
         is_alive: true,
         casts_vote: true,
-        ..Device::default()
+        ..configured.clone()
     };
     for (device, cause, words) in [
         (
-            Device::default(),
+            configured,
             Cause::DeviceClient,
             "systemctl start corosync-qdevice; if it exits",
         ),

@@ -94,6 +94,7 @@ fn a_qdevice_is_set_up_and_removed() {
 
     bed.run(2, "pvecm qdevice remove");
     await_votes(&mut bed, 2);
+    bed.run(1, "! corosyncctl doctor | grep 'restart corosync-qdevice'");
 }
 
 /// Waits until all nodes have the same file, expect this number of votes, have them, and write.
