@@ -8,6 +8,7 @@
 mod agent;
 pub mod compat;
 pub mod ctl;
+mod duration;
 mod local_daemon;
 mod node_list;
 mod pacemaker;

@@ -13,7 +13,7 @@ use api::DlmUse;
 use clap::Args;
 use corosync_client::{CsError, Error, admin, cfg, cmap, cpg, quorum, votequorum};
 
-use crate::{Failure, node_list::text};
+use crate::{Failure, duration, node_list::text};
 
 /// The options of all tools that connect to the daemon.
 #[derive(Args, Clone, Debug, Default)]
@@ -24,11 +24,11 @@ pub(crate) struct Daemon {
     #[arg(long, global = true, value_name = "NAME")]
     instance: Option<String>,
 
-    /// How long to wait for a busy daemon [default: 10].
+    /// How long to wait for a busy daemon [default: 10s].
     ///
     /// For example, a daemon is busy until it has joined a ring.
-    #[arg(long, global = true, value_name = "SECONDS")]
-    timeout: Option<u32>,
+    #[arg(long, global = true, value_name = "TIME", value_parser = duration::parse)]
+    timeout: Option<Duration>,
 }
 
 /// Exit status if the daemon stays busy: corosync's number for `CS_ERR_TRY_AGAIN`.
@@ -38,7 +38,7 @@ pub(crate) const BUSY: u8 = 6;
 pub(crate) const WITHOUT_ADMIN_SOCKET: &str = "the daemon serves its clients, but not its admin \
     socket; its log says whether another process has taken that";
 
-const TIMEOUT_SECONDS: u32 = 10;
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The minimum timeout for the daemon to answer a connection.
 const ANSWER_MIN: Duration = Duration::from_secs(1);
@@ -48,7 +48,7 @@ impl Daemon {
     pub(crate) fn within(&self, seconds: u32) -> Self {
         Self {
             instance: self.instance.clone(),
-            timeout: Some(self.timeout.unwrap_or(TIMEOUT_SECONDS).min(seconds)),
+            timeout: Some(self.timeout().min(Duration::from_secs(seconds.into()))),
         }
     }
 
@@ -132,7 +132,7 @@ impl Daemon {
         if !matches!(error, Error::Service(CsError::TryAgain)) {
             return Failure::new(message);
         }
-        let seconds = self.timeout().as_secs();
+        let seconds = self.timeout().as_secs_f64();
         let reason = self.waits_for();
         Failure::with_code(
             format_args!("{message}\nthe daemon is still busy after {seconds} s: {reason}"),
@@ -188,14 +188,7 @@ impl Daemon {
 
     /// How long to wait for a busy daemon.
     pub(crate) fn timeout(&self) -> Duration {
-        self.given_timeout()
-            .unwrap_or(Duration::from_secs(TIMEOUT_SECONDS.into()))
-    }
-
-    /// The timeout on the command line.
-    pub(crate) fn given_timeout(&self) -> Option<Duration> {
-        self.timeout
-            .map(|seconds| Duration::from_secs(seconds.into()))
+        self.timeout.unwrap_or(TIMEOUT)
     }
 }
 

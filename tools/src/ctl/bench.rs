@@ -23,13 +23,18 @@ use self::{
     load::{Load, Streamed},
 };
 use super::{Exit, print, top::amount};
-use crate::{Failure, local_daemon::Daemon};
+use crate::{Failure, duration, local_daemon::Daemon};
 
 #[derive(Args, Debug)]
 pub(crate) struct Bench {
     /// How long to measure.
-    #[arg(long, value_name = "SECONDS", default_value_t = 10)]
-    #[arg(value_parser = clap::value_parser!(u32).range(5..=60))]
+    #[arg(
+        long = "duration",
+        alias = "seconds",
+        value_name = "TIME",
+        default_value = "10s"
+    )]
+    #[arg(value_parser = |text: &str| duration::seconds(text, 5..=60))]
     seconds: u32,
 
     /// How much of the ring's window to use. The rest remains available to other clients.

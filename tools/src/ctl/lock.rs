@@ -30,7 +30,7 @@ use self::{
 };
 use super::Exit;
 use crate::{
-    Failure,
+    Failure, duration,
     local_daemon::{BUSY, Daemon},
     say,
 };
@@ -44,8 +44,8 @@ pub(crate) struct Lock {
     /// Keep it for at least so long, even if the command ends earlier.
     ///
     /// With --nonblock, a cron job that starts on all nodes within this time runs only once.
-    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
-    hold: u32,
+    #[arg(long, value_name = "TIME", default_value = "0s", value_parser = duration::parse)]
+    hold: Duration,
 
     #[command(flatten)]
     job: GuardedJob,
@@ -53,10 +53,14 @@ pub(crate) struct Lock {
 
 #[derive(Args, Debug)]
 pub(crate) struct GuardedJob {
-    /// How long others wait if this process is frozen or its node is lost, 1 to 60.
-    #[arg(long, value_name = "SECONDS", default_value_t = 10)]
-    #[arg(value_parser = clap::value_parser!(u64).range(1..=60))]
-    session_timeout: u64,
+    /// Give up if the command cannot start within this time [default: no limit].
+    // It replaces the global option, which has another meaning and default.
+    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+    timeout: Option<Duration>,
+
+    /// How long others wait if this process is frozen or its node is lost, 1s to 1m.
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = session_timeout)]
+    session_timeout: Duration,
 
     /// Use the names of this user instead of your own. Only for root.
     #[arg(long, value_name = "USER")]
@@ -83,16 +87,15 @@ pub(super) fn run(lock: &Lock, kind: ClaimKind, daemon: &Daemon) -> Result<Exit,
     let wait = if lock.nonblock {
         Some(Duration::ZERO)
     } else {
-        daemon.given_timeout()
+        lock.job.timeout
     };
     let guard = lock.job.acquire(kind, wait, daemon)?;
-    lock.job
-        .supervise(kind, guard, Duration::from_secs(lock.hold.into()))
+    lock.job.supervise(kind, guard, lock.hold)
 }
 
 /// Runs a command while it is registered.
 pub(super) fn register(job: &GuardedJob, daemon: &Daemon) -> Result<Exit, Failure> {
-    let guard = job.acquire(ClaimKind::Entry, daemon.given_timeout(), daemon)?;
+    let guard = job.acquire(ClaimKind::Entry, job.timeout, daemon)?;
     job.supervise(ClaimKind::Entry, guard, Duration::ZERO)
 }
 
@@ -104,7 +107,7 @@ impl GuardedJob {
         daemon: &Daemon,
     ) -> Result<Guard, Failure> {
         let session = Session::with(SessionOptions {
-            timeout: Duration::from_secs(self.session_timeout),
+            timeout: self.session_timeout,
             owner: self.owner.clone(),
             instance: daemon.instance().map(str::to_owned),
         })?;
@@ -176,6 +179,14 @@ impl GuardedJob {
             code => Err(Failure::with_code("", code)),
         }
     }
+}
+
+fn session_timeout(text: &str) -> Result<Duration, String> {
+    let (min, max) = api::SESSION_TIMEOUTS_MS.into_inner();
+    duration::within(
+        text,
+        Duration::from_millis(min.into())..=Duration::from_millis(max.into()),
+    )
 }
 
 fn why_waiting(session: &Session, query: ClaimQuery) -> Option<String> {

@@ -43,7 +43,8 @@ pub(crate) enum Node {
         #[arg(value_name = "ADDRESS")]
         addresses: Vec<String>,
         /// How long the invitation is valid, for example 90s, 10m or 2h.
-        #[arg(long, value_name = "TIME", default_value = "1h", value_parser = seconds)]
+        #[arg(long, value_name = "TIME", default_value = "1h")]
+        #[arg(value_parser = |text: &str| crate::duration::seconds(text, 1..=u32::MAX))]
         valid: u32,
     },
     /// Revoke an unused invitation from `node add`.
@@ -394,23 +395,6 @@ fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Ex
     report(daemon, as_json, &lines.join("\n"))
 }
 
-/// Parses a time such as `90s`, `10m` or `2h`.
-pub(super) fn seconds(text: &str) -> Result<u32, String> {
-    let wrong = || "expected a number with s, m, h or d, for example 30m".to_owned();
-    let unit = match text.chars().last() {
-        Some('s') => 1,
-        Some('m') => 60,
-        Some('h') => 3_600,
-        Some('d') => 86_400,
-        _ => return Err(wrong()),
-    };
-    let number: u32 = text[..text.len() - 1].parse().map_err(|_| wrong())?;
-    number
-        .checked_mul(unit)
-        .filter(|seconds| *seconds > 0)
-        .ok_or_else(wrong)
-}
-
 /// A number of seconds in its largest unit, if it is a multiple of that.
 fn words(seconds: u32) -> String {
     time_in_words(seconds.into(), |unit| {
@@ -423,14 +407,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_has_a_number_and_a_unit() {
-        assert_eq!(
-            ["90s", "10m", "2h", "1d"].map(seconds),
-            [Ok(90), Ok(600), Ok(7_200), Ok(86_400)]
-        );
-        for text in ["", "5", "h", "-1h", "0s", "99999999d", "1w", "ü"] {
-            assert!(seconds(text).is_err(), "{text}");
-        }
+    fn a_time_is_shown_in_its_largest_unit() {
         assert_eq!(
             [90, 600, 3_600, 172_800].map(words),
             ["90 seconds", "10 minutes", "1 hour", "2 days"]

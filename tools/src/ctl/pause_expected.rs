@@ -9,9 +9,9 @@ use corosync_client::admin::{Command, PAUSE_SECONDS_MAX};
 use super::{
     Exit,
     command::{self, Outcome, Report},
-    node, what_if,
+    what_if,
 };
-use crate::{Failure, local_daemon::Daemon, watchdog};
+use crate::{Failure, duration, local_daemon::Daemon, watchdog};
 
 #[derive(Args, Debug)]
 pub(crate) struct PauseExpected {
@@ -57,17 +57,8 @@ pub(super) fn run(pause: &PauseExpected, daemon: &Daemon, as_json: bool) -> Resu
     Report::new(Outcome::Applied, text).print(as_json)
 }
 
-/// Parses a time such as `30s` or `2m`, or `0s`.
 fn seconds(text: &str) -> Result<u32, String> {
-    let seconds = if text == "0s" {
-        0
-    } else {
-        node::seconds(text)?
-    };
-    if seconds > PAUSE_SECONDS_MAX {
-        return Err(format!("the maximum is {} minutes", PAUSE_SECONDS_MAX / 60));
-    }
-    Ok(seconds)
+    duration::seconds(text, 0..=PAUSE_SECONDS_MAX)
 }
 
 #[cfg(test)]
@@ -81,7 +72,7 @@ mod tests {
             ("30s", Some(30)),
             ("10m", Some(600)),
             ("601s", None),
-            ("30", None),
+            ("30", Some(30)),
         ] {
             assert_eq!(seconds(text).ok(), expected, "{text}");
         }

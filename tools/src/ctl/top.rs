@@ -14,7 +14,7 @@ use clap::Args;
 use self::view::View;
 pub(super) use self::view::amount;
 use super::{Exit, print, status};
-use crate::{Failure, local_daemon::Daemon};
+use crate::{Failure, duration, local_daemon::Daemon};
 
 #[derive(Args, Debug)]
 pub(crate) struct Top {
@@ -24,18 +24,15 @@ pub(crate) struct Top {
     once: bool,
 
     /// Refresh interval, over which rates are averaged.
-    #[arg(long, value_name = "SECONDS", default_value = "1", value_parser = interval)]
+    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = interval)]
     interval: Duration,
 }
 
 fn interval(text: &str) -> Result<Duration, String> {
-    let seconds = text
-        .parse::<f64>()
-        .ok()
-        .filter(|seconds| (0.1..=3_600.0).contains(seconds));
-    seconds
-        .map(Duration::from_secs_f64)
-        .ok_or_else(|| "expected a number of seconds from 0.1 to 3600".to_owned())
+    duration::within(
+        text,
+        Duration::from_millis(100)..=Duration::from_secs(3_600),
+    )
 }
 
 pub(super) fn run(top: &Top, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {

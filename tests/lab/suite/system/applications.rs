@@ -7,6 +7,7 @@ mod cmap;
 mod control;
 mod evs;
 mod examples;
+mod jobs;
 mod order;
 mod sessions;
 mod tutorial;
@@ -18,6 +19,7 @@ pub(crate) fn tests() -> Vec<Test> {
         control::tests(),
         evs::tests(),
         examples::tests(),
+        jobs::tests(),
         order::tests(),
         sessions::tests(),
         tutorial::tests(),

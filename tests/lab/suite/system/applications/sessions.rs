@@ -50,7 +50,7 @@ fn cluster() -> Cluster {
     Cluster::start(Spec::with_quorum())
 }
 
-fn open(cluster: &Cluster, node: NodeNumber, timeout: Duration) -> Session {
+pub(super) fn open(cluster: &Cluster, node: NodeNumber, timeout: Duration) -> Session {
     // The session's thread inherits the namespace.
     let open = || {
         Session::with(SessionOptions {
@@ -61,7 +61,7 @@ fn open(cluster: &Cluster, node: NodeNumber, timeout: Duration) -> Session {
     cluster.network().node(node).enter(open).expect("a thread")
 }
 
-const PATIENT: Duration = Duration::from_secs(60);
+pub(super) const PATIENT: Duration = Duration::from_secs(60);
 
 fn leader_token(job: &mut Program) -> u64 {
     job.wait_word("leading with token")
@@ -70,7 +70,7 @@ fn leader_token(job: &mut Program) -> u64 {
 }
 
 /// Runs a script that finds `corosyncctl` on its path.
-fn shell(cluster: &Cluster, node: NodeNumber, script: &str) -> Program {
+pub(super) fn shell(cluster: &Cluster, node: NodeNumber, script: &str) -> Program {
     let path = format!(
         "{}:/usr/bin",
         sandbox::program("corosyncctl")
