@@ -16,7 +16,7 @@ use tokio::{
 use super::{
     Call, Caller, Loop,
     answer::json_line,
-    streams::{Lines, owner_name, user_name},
+    streams::{Lines, StreamSlot},
 };
 
 /// What all such requests share.
@@ -62,6 +62,7 @@ impl ClaimLists {
     pub(super) async fn ask(
         mut self,
         caller: Caller,
+        slot: &StreamSlot,
         mut query: ClaimQuery,
     ) -> Result<Lines, Error> {
         if query.kind == Some(ClaimKind::Unknown) || query.state == Some(ClaimState::Unknown) {
@@ -69,10 +70,14 @@ impl ClaimLists {
             return Err(Error::new(ErrorKind::BadRequest, text));
         }
         query.owner = match query.owner {
-            None => Some(user_name(caller).await?),
+            None => Some(slot.user_name(caller.process.uid).await?),
             Some(owner) if owner == "*" => None,
-            // The user may exist on other nodes only.
-            Some(owner) => Some(owner_name(owner.clone()).await.unwrap_or(owner)),
+            Some(owner) if owner.parse::<u32>().is_ok() => {
+                let text = "the owner must be the name of a user, not a number";
+                return Err(Error::new(ErrorKind::BadRequest, text));
+            }
+            // It is not looked up, because the user may exist on other nodes only.
+            Some(owner) => Some(owner),
         };
         let first = self.answer(caller, &query).await?;
         let (lines, body) = Lines::new(first.clone());

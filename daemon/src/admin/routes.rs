@@ -18,7 +18,7 @@ use super::{
     exposition::Format,
     members::Queries,
     metrics, session,
-    streams::{Lines, StreamSlots, query},
+    streams::{Lines, StreamSlot, StreamSlots, query},
 };
 use crate::observe::HistoryWriter;
 
@@ -79,18 +79,21 @@ impl Routes {
     pub(super) async fn stream(
         self,
         caller: Caller,
+        slot: &StreamSlot,
         request: Request<Incoming>,
     ) -> Result<Lines, Error> {
+        self.wait_for_turn(caller).await;
         if request.method() == Method::POST {
             session::open(
                 self.main_loop,
                 caller,
+                slot,
                 query(request.uri())?,
                 request.into_body(),
             )
             .await
         } else {
-            self.claims.ask(caller, query(request.uri())?).await
+            self.claims.ask(caller, slot, query(request.uri())?).await
         }
     }
 
@@ -101,10 +104,7 @@ impl Routes {
         request: &Parts,
         body: Bytes,
     ) -> Result<Answer, Error> {
-        if caller.right < Right::Own {
-            let _turn = self.pace.lock().await;
-            sleep(USER_INTERVAL).await;
-        }
+        self.wait_for_turn(caller).await;
         match target(request) {
             ("GET", "/v1/node") => Ok(Answer::json(&self.main_loop.state().await?.0)),
             ("GET", "/v1/files") => Ok(Answer::json(&self.members.own_files().await)),
@@ -150,6 +150,13 @@ impl Routes {
                 Ok(Answer::json(&serde_json::Map::new()))
             }
             _ => self.route_public(request).await,
+        }
+    }
+
+    async fn wait_for_turn(&self, caller: Caller) {
+        if caller.right < Right::Own {
+            let _turn = self.pace.lock().await;
+            sleep(USER_INTERVAL).await;
         }
     }
 

@@ -280,8 +280,9 @@ async fn dispatch(
     let answer = match caller {
         Some(caller) if Routes::is_stream(&request) => {
             let lines = async {
-                drop(report.send(RequestProgress::Streaming(routes.slots.take(caller)?)));
-                routes.stream(caller, request).await
+                let slot = routes.slots.take(caller)?;
+                drop(report.send(RequestProgress::Streaming(slot.clone())));
+                routes.stream(caller, &slot, request).await
             };
             match lines.await {
                 Ok(lines) => {

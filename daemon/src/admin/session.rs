@@ -4,13 +4,13 @@ use api::{Error, ErrorKind, SessionEvent, SessionQuery, SessionRequest};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
-use services::executive::{SessionId, SessionInput, SessionOpening};
+use services::executive::{Right, SessionId, SessionInput, SessionOpening};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
     Call, Caller, Loop,
     answer::json_line,
-    streams::{Lines, owner_name, user_name},
+    streams::{Lines, StreamSlot},
 };
 use crate::clock;
 
@@ -21,15 +21,19 @@ const LINE_BYTES_MAX: usize = 16 * 1024;
 pub(super) async fn open(
     main_loop: Loop,
     caller: Caller,
+    slot: &StreamSlot,
     mut query: SessionQuery,
     body: Incoming,
 ) -> Result<Lines, Error> {
-    if let Some(owner) = query.owner.take() {
-        query.owner = Some(owner_name(owner).await?);
+    // Other users may only name themselves, which the service checks without a lookup.
+    if caller.right == Right::Own
+        && let Some(owner) = query.owner.take()
+    {
+        query.owner = Some(slot.owner_name(owner).await?);
     }
     let opening = SessionOpening {
         process: caller.process,
-        user: user_name(caller).await?,
+        user: slot.user_name(caller.process.uid).await?,
         query,
         unix_time: clock::unix_time(),
     };

@@ -52,8 +52,15 @@ pub(super) struct StreamSlots {
     users: Arc<Mutex<BTreeMap<u32, Arc<()>>>>,
 }
 
-/// The permission for one lasting connection, until it is dropped.
-pub(super) type StreamSlot = Arc<()>;
+/// The permission for one lasting connection, until all its clones are dropped.
+#[derive(Clone)]
+pub(super) struct StreamSlot {
+    _shared: Arc<CountedSlot>,
+}
+
+struct CountedSlot {
+    _count: Arc<()>,
+}
 
 const ROOT_MAX: usize = 512;
 const USER_MAX: usize = 64;
@@ -67,13 +74,75 @@ impl StreamSlots {
         if caller.right == Right::Own {
             let slots = users.entry(0).or_default();
             check("root has", taken(slots), ROOT_MAX)?;
-            return Ok(Arc::clone(slots));
+            return Ok(StreamSlot::new(slots));
         }
         let others = users.range(1..).map(|(_, slots)| taken(slots)).sum();
         check("the users other than root have", others, USERS_MAX)?;
         let slots = users.entry(caller.process.uid).or_default();
         check("this user has", taken(slots), USER_MAX)?;
-        Ok(Arc::clone(slots))
+        Ok(StreamSlot::new(slots))
+    }
+}
+
+impl StreamSlot {
+    fn new(count: &Arc<()>) -> Self {
+        Self {
+            _shared: Arc::new(CountedSlot {
+                _count: Arc::clone(count),
+            }),
+        }
+    }
+
+    /// The name of a user. Claims belong to this, because a service's user often has another number
+    /// on each node. The number is no substitute: `app` on one node and `20001` on another would
+    /// both get the same lock.
+    pub(super) async fn user_name(&self, uid: u32) -> Result<String, Error> {
+        if uid == 0 {
+            return Ok("root".to_owned());
+        }
+        let user = self.look_up(move || User::from_uid(uid.into())).await?;
+        user.map(|user| user.name).ok_or_else(|| {
+            let text = format!(
+                "user {uid} has no name on this node, and claims belong to user names: check \
+                 `getent passwd {uid}`"
+            );
+            Error::new(ErrorKind::Failed, text)
+        })
+    }
+
+    /// The same for a user that root has named. Otherwise a number or a typo would be the owner of
+    /// other locks than those of that user, and exclude nobody.
+    pub(super) async fn owner_name(&self, owner: String) -> Result<String, Error> {
+        if let Ok(uid) = owner.parse() {
+            return self.user_name(uid).await;
+        }
+        let name = owner.clone();
+        let Some(user) = self.look_up(move || User::from_name(&name)).await? else {
+            let text = format!("the owner {owner:?} is no user of this node");
+            return Err(Error::new(ErrorKind::BadRequest, text));
+        };
+        self.user_name(user.uid.as_raw()).await
+    }
+
+    /// The name service may be on the network, and a lookup cannot be cancelled. So it keeps the
+    /// slot: a client that asks and hangs up in a loop could otherwise queue any number of them.
+    async fn look_up(
+        &self,
+        find: impl FnOnce() -> nix::Result<Option<User>> + Send + 'static,
+    ) -> Result<Option<User>, Error> {
+        let slot = self.clone();
+        let lookup = tokio::task::spawn_blocking(move || {
+            let _slot = slot;
+            find()
+        });
+        lookup
+            .await
+            .map_err(|_| super::stopping())?
+            .map_err(|error| {
+                let text =
+                    format!("the name service of this node fails to look up the user: {error}");
+                Error::new(ErrorKind::Failed, text)
+            })
     }
 }
 
@@ -92,44 +161,4 @@ fn check(who_has: &str, count: usize, max: usize) -> Result<(), Error> {
 pub(super) fn query<T: DeserializeOwned>(uri: &hyper::Uri) -> Result<T, Error> {
     serde_urlencoded::from_str(uri.query().unwrap_or_default())
         .map_err(|error| Error::new(ErrorKind::BadRequest, format!("invalid query: {error}")))
-}
-
-/// The name of a client's user, or its number if it has none. Names belong to this, because a
-/// service's user often has another number on each node.
-pub(super) async fn user_name(caller: Caller) -> Result<String, Error> {
-    name_of(caller.process.uid).await
-}
-
-/// The same for a user that a client has named. Otherwise a number or a typo would be the owner of
-/// other locks than those of that user, and exclude nobody.
-pub(super) async fn owner_name(owner: String) -> Result<String, Error> {
-    if let Ok(uid) = owner.parse() {
-        return name_of(uid).await;
-    }
-    let name = owner.clone();
-    match tokio::task::spawn_blocking(move || User::from_name(&name)).await {
-        Ok(Ok(Some(user))) => name_of(user.uid.as_raw()).await,
-        Ok(Ok(None)) => {
-            let text = format!("the owner {owner:?} is no user of this node");
-            Err(Error::new(ErrorKind::BadRequest, text))
-        }
-        _ => {
-            let text = format!("the name service fails to look up user {owner:?}");
-            Err(Error::new(ErrorKind::Failed, text))
-        }
-    }
-}
-
-async fn name_of(uid: u32) -> Result<String, Error> {
-    if uid == 0 {
-        return Ok("root".to_owned());
-    }
-    // The name service may be on the network.
-    match tokio::task::spawn_blocking(move || User::from_uid(uid.into())).await {
-        Ok(Ok(user)) => Ok(user.map_or_else(|| uid.to_string(), |user| user.name)),
-        _ => {
-            let text = format!("the name service fails to look up user {uid}");
-            Err(Error::new(ErrorKind::Failed, text))
-        }
-    }
 }

@@ -8,6 +8,7 @@ mod control;
 mod evs;
 mod examples;
 mod jobs;
+mod lookups;
 mod order;
 mod sessions;
 mod tutorial;
@@ -20,6 +21,7 @@ pub(crate) fn tests() -> Vec<Test> {
         evs::tests(),
         examples::tests(),
         jobs::tests(),
+        lookups::tests(),
         order::tests(),
         sessions::tests(),
         tutorial::tests(),

@@ -405,7 +405,7 @@ fn sessions_that_connect_in_a_burst_all_open() {
 }
 
 fn names_belong_to_their_user() {
-    let users = "[[uidgid]]\nuid = 65534\nmay = \"use\"\n[[uidgid]]\nuid = 4001\nmay = \"read\"\n";
+    let users = "[[uidgid]]\nuid = 65534\nmay = \"use\"\n[[uidgid]]\nuid = 1\nmay = \"read\"\n";
     let cluster = Cluster::start(Spec {
         totem: Spec::with_quorum().totem + users,
         ..Spec::with_quorum()
@@ -432,8 +432,8 @@ fn names_belong_to_their_user() {
         ),
         (0, "lock -n --owner 65534 job -- true", "is held by process"),
         (0, "lock -n --owner nobdy job -- true", "is no user"),
-        (4001, "lock job -- true", "may not have a session"),
-        (4001, "claims", "nobody"),
+        (1, "lock job -- true", "may not have a session"),
+        (1, "claims", "nobody"),
         (4002, "lock job -- true", "may not ask the daemon"),
     ] {
         run(uid, arguments).wait(answer, |line| line.contains(answer).then_some(()));

@@ -1,0 +1,93 @@
+//! Lists and watches of claims, and the users whom they belong to.
+
+use std::{
+    process::Command,
+    time::{Duration, Instant},
+};
+
+use lab::{
+    Cluster, Program, Spec,
+    sandbox::{self, Need},
+    system_tests,
+};
+
+use super::{jobs::one_node, sessions::shell};
+
+pub(crate) fn tests() -> Vec<sandbox::Test> {
+    system_tests![
+        [] a_user_without_a_name_is_refused,
+        [Need::Packages(&["curl"])] a_users_lists_are_paced,
+        [Need::Packages(&["curl"])] a_hanging_name_service_costs_a_user_only_its_own_slots,
+    ]
+}
+
+const NOBODY: u32 = 65534;
+
+const CURL: &str = "curl -sN --abstract-unix-socket corosync-admin";
+
+fn grant(cluster: &Cluster, uid: u32, right: &str) {
+    let script = format!("corosync-cmapctl -s uidgid.uid.{uid} str {right}; echo $?");
+    shell(cluster, 1, &script).wait_line("0");
+}
+
+/// Runs a command line on node 1. Its errors are part of its output.
+fn as_user(cluster: &Cluster, uid: u32, line: &str) -> Program {
+    let (program, arguments) = line.split_once(' ').expect("arguments");
+    let user = format!("setpriv --reuid {uid} --regid {uid} --clear-groups");
+    // The build directory may be closed to other users.
+    let script = format!("exec {user} /proc/self/fd/3 {arguments} 2>&1 3<$(command -v {program})");
+    shell(cluster, 1, &script)
+}
+
+fn wait_text(program: &mut Program, text: &str) {
+    program.wait(text, |line| line.contains(text).then_some(()));
+}
+
+fn a_user_without_a_name_is_refused() {
+    let cluster = one_node();
+    grant(&cluster, 20001, "use");
+    for (uid, line) in [
+        (20001, "corosyncctl lock job -- echo ran"),
+        (0, "corosyncctl lock --owner 20001 job -- echo ran"),
+    ] {
+        wait_text(&mut as_user(&cluster, uid, line), "user 20001 has no name");
+    }
+}
+
+fn a_users_lists_are_paced() {
+    let cluster = one_node();
+    grant(&cluster, NOBODY, "read");
+    let start = Instant::now();
+    let line = format!("{CURL} 'http://localhost/v1/claims?name=[1-200]'");
+    assert_eq!(as_user(&cluster, NOBODY, &line).whole_output().len(), 200);
+    assert!(start.elapsed() >= Duration::from_secs(2));
+}
+
+fn a_hanging_name_service_costs_a_user_only_its_own_slots() {
+    let mut cluster = Cluster::new(Spec {
+        nodes: 1,
+        ..Spec::with_quorum()
+    });
+    cluster.node_mut(1).start_through(["unshare", "--mount"]);
+    cluster.start_node(1);
+    cluster.node_mut(1).wait_ready();
+    cluster.wait_quorum(&[1]);
+    grant(&cluster, NOBODY, "read");
+    // For the daemon alone, the file becomes a pipe without a writer, which blocks each lookup.
+    let daemon = cluster.node_mut(1).daemon().pid().to_string();
+    let script = r#"mkfifo "$0" && mount --bind "$0" /etc/passwd"#;
+    sandbox::run(
+        Command::new("nsenter")
+            .args(["--mount", "--target", &daemon, "sh", "-c", script])
+            .arg(sandbox::root().join("passwd")),
+    );
+
+    let foreign = format!("{CURL} http://localhost/v1/claims?owner=stranger");
+    wait_text(&mut as_user(&cluster, NOBODY, &foreign), r#""claims":[]"#);
+    let impatient = format!("{CURL} --max-time 0.05 'http://localhost/v1/claims?name=[1-9999]'");
+    wait_text(
+        &mut as_user(&cluster, NOBODY, &impatient),
+        "this user has 64",
+    );
+    shell(&cluster, 1, "corosyncctl lock job -- echo ran").wait_line("ran");
+}
