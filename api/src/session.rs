@@ -124,7 +124,7 @@ pub struct ClaimQuery {
     pub watch: bool,
 }
 
-/// The answer of `/v1/claims`: the claims in this node's partition.
+/// The answer of `/v1/claims`: the claims in this node's partition, which has quorum.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default)]
 pub struct Claims {
@@ -132,6 +132,26 @@ pub struct Claims {
     pub claims: Vec<Claim>,
     /// Why no lock or leadership is granted on this node at present.
     pub obstacle: Option<Error>,
+}
+
+/// A line of a watch.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(untagged)]
+pub enum ClaimsUpdate {
+    /// The node cannot tell the claims.
+    Unknown {
+        /// Why. The watch goes on if it [is temporary](Self::is_temporary).
+        error: Error,
+    },
+    /// The present claims.
+    Known(Claims),
+}
+
+impl ClaimsUpdate {
+    /// Whether a watch goes on after this error.
+    pub fn is_temporary(error: &Error) -> bool {
+        matches!(error.kind, ErrorKind::NoQuorum | ErrorKind::Busy)
+    }
 }
 
 /// The query of `/v1/session`.

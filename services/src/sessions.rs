@@ -14,6 +14,7 @@ mod absent;
 mod claim;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
+mod list_obstacle;
 mod local;
 mod message;
 mod obstacle;
@@ -35,6 +36,7 @@ use tracing::warn;
 use votes::{TokenRecord, VoteState};
 
 pub use self::claim::OrderedClaim;
+pub(crate) use self::list_obstacle::ListObstacle;
 use self::{
     absent::AbsentHolders,
     claim::{ClaimId, ClaimTerms},
@@ -57,6 +59,7 @@ use crate::node::{
 pub(crate) struct Sessions {
     this: Member,
     local: LocalSessions,
+    list_obstacle: Option<ListObstacle>,
     /// The last ring that has completed its sync. The next five fields belong to it.
     ring: Option<RingId>,
     members: Vec<Member>,
@@ -84,6 +87,8 @@ pub struct ClaimList {
     pub claims: Vec<OrderedClaim>,
     /// Why this node grants no lock.
     pub obstacle: Option<Error>,
+    /// Why the cluster may have other claims. Clients get this instead of the list.
+    pub unknown: Option<Error>,
 }
 
 /// This node's quorum at one moment.
@@ -111,6 +116,7 @@ impl Sessions {
         Self {
             this,
             local: LocalSessions::default(),
+            list_obstacle: Some(ListObstacle::NoRing),
             ring: None,
             members: Vec::new(),
             table: ClaimTable::default(),
@@ -216,8 +222,20 @@ impl Sessions {
     pub(crate) fn list(&mut self) -> ClaimList {
         self.is_listed = true;
         ClaimList {
+            unknown: self.list_obstacle.map(Error::from),
             claims: self.table.iter().cloned().collect(),
             obstacle: self.obstacle.map(Error::from).or_else(|| self.unstored()),
+        }
+    }
+
+    /// The ring whose claims [`Self::list`] has.
+    pub(crate) fn listed_ring(&self) -> Option<RingId> {
+        self.ring
+    }
+
+    pub(crate) fn set_list_obstacle(&mut self, obstacle: Option<ListObstacle>, out: &mut Outbox) {
+        if std::mem::replace(&mut self.list_obstacle, obstacle) != obstacle {
+            self.outdate_list(out);
         }
     }
 

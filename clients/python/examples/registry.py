@@ -1,11 +1,14 @@
 """Registers the address in its argument, and prints those of all running instances."""
 import sys
-from corosync import Entry, Session
+from corosync import Entry, Session, Unknown
 
 session = Session()
 while True:
     with Entry("web", sys.argv[1], session=session) as own:
         for entries in session.watch_entries("web"):
-            print("servers:", *(entry.value for entry in entries))
+            if isinstance(entries, Unknown):
+                print("unknown:", entries.reason)
+            else:
+                print("servers:", *(entry.value for entry in entries))
             if not own.is_held():
                 break

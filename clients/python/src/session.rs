@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use corosync_client::session::{self, Claim, ClaimKind, SessionError, SessionOptions};
+use corosync_client::session::{self, Claim, ClaimKind, SessionError, SessionOptions, Watched};
 use pyo3::{IntoPyObjectExt as _, prelude::*};
 use tokio::{sync::OwnedMutexGuard, time::timeout};
 
@@ -175,6 +175,15 @@ impl ToPython for Acquisition {
         match self {
             Self::Held(held) => Guard(Mutex::new(Some(held))).into_py_any(py),
             Self::Locked(holder) => holder.to_python(py),
+        }
+    }
+}
+
+impl<T: ToPython> ToPython for Watched<T> {
+    fn to_python(self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        match self {
+            Self::Known(value) => value.to_python(py),
+            Self::Unknown(reason) => instance!(py, "corosync", "Unknown", (reason,)),
         }
     }
 }

@@ -67,7 +67,9 @@ class Threads(unittest.TestCase):
         watch = Session().watch_entries(name)
         self.assertEqual(next(watch), [])
         with Entry(name + "/web", "10.0.0.1"):
-            self.assertEqual([entry.value for entry in next(watch)], ["10.0.0.1"])
+            entries = next(watch)
+            assert isinstance(entries, list)
+            self.assertEqual([entry.value for entry in entries], ["10.0.0.1"])
         self.assertEqual(next(watch), [])
 
     def test_mistakes_are_named(self) -> None:

@@ -37,7 +37,12 @@ use self::{
     connection::Connection,
     http::{Endpoint, RETRY_INTERVAL},
 };
-pub use self::{call::Call, error::SessionError, guard::Guard, watch::Watch};
+pub use self::{
+    call::Call,
+    error::SessionError,
+    guard::Guard,
+    watch::{Watch, Watched},
+};
 
 /// A client's session with the local daemon. Clones share it, also between threads.
 ///
@@ -207,7 +212,7 @@ impl Session {
         Guard::acquire(self.background.clone(), connection, request).await
     }
 
-    /// The leader of an election, if it is in this node's partition.
+    /// The leader of an election, if it has one. [`Self::claims`] has the errors.
     pub fn leader(&self, election: &str) -> Call<Option<Claim>> {
         self.watch_leader(election).once()
     }
@@ -241,6 +246,11 @@ impl Session {
     }
 
     /// Who holds and waits for what, and why this node grants no lock, if that is so.
+    ///
+    /// # Errors
+    /// A node that cannot know gives no list: [`SessionError::Refused`] with [`ErrorKind::NoQuorum`],
+    /// or with [`ErrorKind::Busy`] while it joins or leaves a ring; [`SessionError::Disconnected`]
+    /// without a daemon.
     pub fn claims(&self, query: ClaimQuery) -> Call<Claims> {
         self.watch_claims(query).once()
     }

@@ -5,12 +5,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use api::{ClaimKind, ClaimQuery, ClaimState, Claims, Error, ErrorKind};
+use api::{ClaimKind, ClaimQuery, ClaimState, Claims, ClaimsUpdate, Error, ErrorKind};
 use bytes::Bytes;
 use services::executive::{ClaimList, OrderedClaim, Right};
 use tokio::{
     sync::{Mutex, mpsc, watch},
-    time::{Instant, sleep, sleep_until},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 
 use super::{
@@ -43,6 +43,9 @@ const USER_BYTES_MAX: usize = 1024 * 1024;
 
 /// The least time between two answers of one watch.
 const WATCH_INTERVAL: Duration = Duration::from_millis(10);
+
+/// A watch is never silent for longer, so that its client can notice a frozen daemon.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 
 impl ClaimLists {
     pub(super) fn new(main_loop: Loop, mut changes: watch::Receiver<()>) -> Self {
@@ -79,37 +82,52 @@ impl ClaimLists {
             // It is not looked up, because the user may exist on other nodes only.
             Some(owner) => Some(owner),
         };
-        let first = self.answer(caller, &query).await?;
-        let (lines, body) = Lines::new(first.clone());
-        if query.watch {
-            tokio::spawn(async move {
-                tokio::select! {
-                    () = lines.closed() => {}
-                    _ = self.watch(caller, &query, first, &lines) => {}
-                }
-            });
+        let first = self.answer(caller, &query).await;
+        if !query.watch {
+            return Ok(Lines::new(first?).1);
         }
+        let first = watch_line(first)?;
+        let (lines, body) = Lines::new(first.clone());
+        tokio::spawn(async move {
+            let error = tokio::select! {
+                () = lines.closed() => return,
+                Err(error) = self.watch(caller, &query, first, &lines) => error,
+            };
+            drop(
+                lines
+                    .send(json_line(&ClaimsUpdate::Unknown { error }))
+                    .await,
+            );
+        });
         Ok(body)
     }
 
-    /// Ends if there is no answer any more. The client gets the reason when it asks again.
+    /// Sends each new answer, until the client is gone.
     async fn watch(
         &mut self,
         caller: Caller,
         query: &ClaimQuery,
         mut last: Bytes,
         lines: &mpsc::Sender<Bytes>,
-    ) -> Option<()> {
-        loop {
-            let room = lines.reserve().await.ok()?;
-            self.changes.changed().await.ok()?;
-            let next = self.answer(caller, query).await.ok()?;
+    ) -> Result<(), Error> {
+        let mut sent = Instant::now();
+        while let Ok(room) = lines.reserve().await {
+            let quiet = HEARTBEAT_INTERVAL.saturating_sub(sent.elapsed());
+            if quiet.is_zero() || timeout(quiet, self.changes.changed()).await.is_err() {
+                // JSON may begin with spaces, so readers of lines need not know about this.
+                room.send(Bytes::from_static(b" "));
+                sent = Instant::now();
+                continue;
+            }
+            let next = watch_line(self.answer(caller, query).await)?;
             if next != last {
                 room.send(next.clone());
+                sent = Instant::now();
                 last = next;
             }
             sleep(WATCH_INTERVAL).await;
         }
+        Ok(())
     }
 
     async fn answer(&mut self, caller: Caller, query: &ClaimQuery) -> Result<Bytes, Error> {
@@ -129,7 +147,20 @@ impl ClaimLists {
     }
 }
 
+/// What a watch sends for an answer, or the error that ends it.
+fn watch_line(answer: Result<Bytes, Error>) -> Result<Bytes, Error> {
+    match answer {
+        Err(error) if ClaimsUpdate::is_temporary(&error) => {
+            Ok(json_line(&ClaimsUpdate::Unknown { error }))
+        }
+        answer => answer,
+    }
+}
+
 fn select(list: &ClaimList, caller: Caller, query: &ClaimQuery) -> Result<Bytes, Error> {
+    if let Some(error) = &list.unknown {
+        return Err(error.clone());
+    }
     let is_root = caller.right == Right::Own;
     let selected = list.claims.iter().filter(|claim| claim.matches(query));
     if is_root || selected.clone().count() <= USER_CLAIMS_MAX {

@@ -1,10 +1,17 @@
 //! `corosyncctl claims`: who holds and waits for what.
 
+use std::{
+    thread,
+    time::{Duration, Instant},
+};
+
 use clap::Args;
-use corosync_client::session::{ClaimKind, ClaimQuery, Claims, Session, SessionOptions};
+use corosync_client::session::{
+    Call, ClaimKind, ClaimQuery, Claims, ErrorKind, Session, SessionError, SessionOptions, Watched,
+};
 
 use super::{
-    Exit,
+    Exit, complain,
     lock::failure,
     print,
     style::{Text, heading, plain},
@@ -21,7 +28,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "USER")]
     owner: Option<String>,
 
-    /// Print the list again whenever it changes.
+    /// Print the list again whenever it changes, and an error whenever this node cannot tell.
     #[arg(long)]
     watch: bool,
 
@@ -41,12 +48,33 @@ pub(super) fn run(options: &Options, daemon: &Daemon, as_json: bool) -> Result<E
         prefix: options.prefix.clone().unwrap_or_default(),
         ..ClaimQuery::default()
     };
-    let count = if options.watch { usize::MAX } else { 1 };
-    for list in session.watch_claims(query).take(count) {
-        let list = list.map_err(failure)?;
-        print(as_json, &list, &page(&list).to_string())?;
+    let show = |list: Claims| print(as_json, &list, &page(&list).to_string());
+    if options.watch {
+        for list in session.watch_claims(query) {
+            match list.map_err(failure)? {
+                Watched::Known(list) => show(list)?,
+                Watched::Unknown(reason) => complain(as_json, &reason),
+            }
+        }
+    } else {
+        show(ask(daemon, || session.claims(query.clone()))?)?;
     }
     Ok(Exit::Done)
+}
+
+/// Repeats a call while the daemon is busy, until the timeout.
+fn ask<T>(daemon: &Daemon, call: impl Fn() -> Call<T>) -> Result<T, Failure> {
+    let start = Instant::now();
+    loop {
+        match call().wait() {
+            Err(SessionError::Refused(error))
+                if error.kind == ErrorKind::Busy && start.elapsed() < daemon.timeout() =>
+            {
+                thread::sleep(Duration::from_millis(100));
+            }
+            answer => return answer.map_err(failure),
+        }
+    }
 }
 
 fn page(list: &Claims) -> Text {

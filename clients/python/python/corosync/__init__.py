@@ -46,9 +46,9 @@ After a fork
 from . import cmap, cpg, evs, quorum, session
 from ._common import Disconnected, Error, ErrorCode, RingId
 from ._native import Call, Watch
-from .session import AsyncLock, Claim, Election, Entry, Lock, Session, Unavailable
+from .session import AsyncLock, Claim, Election, Entry, Lock, Session, Unavailable, Unknown
 
 __all__ = [
     "AsyncLock", "Call", "Claim", "Disconnected", "Election", "Entry", "Error", "ErrorCode", "Lock", "RingId", "Session",
-    "Unavailable", "Watch", "cmap", "cpg", "evs", "quorum", "session",
+    "Unavailable", "Unknown", "Watch", "cmap", "cpg", "evs", "quorum", "session",
 ]

@@ -15,6 +15,7 @@ from __future__ import annotations
 import math
 import os
 from contextlib import closing
+from dataclasses import dataclass
 from typing import NamedTuple, Self
 
 from . import _native
@@ -32,8 +33,22 @@ class Claim(NamedTuple):
     token: int | None
 
 
+@dataclass(frozen=True)
+class Unknown:
+    """What a watch yields while this node cannot tell, for example without its daemon or without quorum.
+
+    The last value may be outdated. The watch goes on.
+    """
+
+    reason: str
+
+    def __bool__(self) -> bool:
+        # `if leader:` would take it for a leader, or for none.
+        raise TypeError(f"the value is unknown, so check isinstance(value, Unknown) first: {self.reason}")
+
+
 class Unavailable(Error):
-    """This node grants nothing at present, for example without quorum. The message says why, and what to do."""
+    """This node cannot grant or list at present, for example without quorum. The message says why, and what to do."""
 
 
 class Session:
@@ -54,10 +69,10 @@ class Session:
         return self._by_process[os.getpid()]
 
     def leader(self, election: str) -> Call[Claim | None]:
-        """The leader of an election, if it is in this node's partition."""
+        """The leader of an election, if it has one. Raises `Unavailable` or `Disconnected` if this node cannot tell."""
         return self._open().leader(election)
 
-    def watch_leader(self, election: str) -> Watch[Claim | None]:
+    def watch_leader(self, election: str) -> Watch[Claim | None | Unknown]:
         """The same now, and after each change."""
         return self._open().watch_leader(election)
 
@@ -65,7 +80,7 @@ class Session:
         """The registry entries in this node's partition whose names begin with ``prefix``."""
         return self._open().entries(prefix)
 
-    def watch_entries(self, prefix: str = "") -> Watch[list[Claim]]:
+    def watch_entries(self, prefix: str = "") -> Watch[list[Claim] | Unknown]:
         """The same now, and after each change. A slow reader gets only the latest list."""
         return self._open().watch_entries(prefix)
 

@@ -27,7 +27,8 @@ use super::error::SessionError;
 /// The pause before another attempt to reach a daemon.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+/// A daemon that is silent for so long counts as frozen.
+pub(super) const ANSWER_MAX: Duration = Duration::from_secs(10);
 
 /// The socket of a daemon.
 #[derive(Debug)]
@@ -110,6 +111,14 @@ impl Endpoint {
 impl ResponseLines {
     /// Nothing is lost if this is cancelled.
     pub(super) async fn next<T: DeserializeOwned>(&mut self) -> Result<T, SessionError> {
+        self.next_unless_silent(Duration::MAX).await
+    }
+
+    /// The same, but it fails if no byte arrives for `limit`.
+    pub(super) async fn next_unless_silent<T: DeserializeOwned>(
+        &mut self,
+        limit: Duration,
+    ) -> Result<T, SessionError> {
         let mut searched = 0;
         loop {
             if let Some(end) = self.buffer[searched..]
@@ -119,8 +128,13 @@ impl ResponseLines {
                 let line = self.buffer.split_to(searched + end + 1);
                 return serde_json::from_slice(&line).map_err(broken);
             }
+            // The heartbeats of a quiet watch must not pile up.
+            if self.buffer.trim_ascii_start().is_empty() {
+                self.buffer.clear();
+            }
             searched = self.buffer.len();
-            let Some(Ok(frame)) = self.body.frame().await else {
+            let frame = timeout(limit, self.body.frame()).await;
+            let Some(Ok(frame)) = frame.map_err(|_| SessionError::NoAnswer)? else {
                 return Err(broken("the daemon has closed it"));
             };
             self.buffer

@@ -2,7 +2,7 @@
 
 use std::{convert::Infallible, sync::Arc};
 
-use api::{ClaimQuery, Claims};
+use api::{ClaimQuery, Claims, ClaimsUpdate};
 use http_body_util::Empty;
 use hyper::Method;
 use tokio::{sync::watch, time::sleep};
@@ -10,21 +10,30 @@ use tokio::{sync::watch, time::sleep};
 use super::{
     call::{Background, Call, block_on},
     error::SessionError,
-    http::{Endpoint, RETRY_INTERVAL, ResponseLines},
+    http::{ANSWER_MAX, Endpoint, RETRY_INTERVAL, ResponseLines},
 };
 
 /// The present value, and then each one that differs from the last. A reader that is slower than the
 /// changes gets only the latest.
 ///
-/// A thread iterates over it, and a task calls [`changed`](Self::changed). While the daemon restarts,
-/// there is no new value.
+/// A thread iterates over it, and a task calls [`changed`](Self::changed).
 #[derive(Debug)]
 pub struct Watch<T> {
     background: Background,
     source: Source,
     select: fn(Claims) -> T,
-    last: Option<T>,
+    last: Option<Watched<T>>,
     running: Option<Running>,
+}
+
+/// What a [`Watch`] reports.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Watched<T> {
+    /// The present value.
+    Known(T),
+    /// Why this node cannot tell: its daemon is gone, has been silent for 10 s, has not joined a
+    /// ring yet, or has no quorum. The last value may be outdated. The watch goes on.
+    Unknown(String),
 }
 
 #[derive(Clone, Debug)]
@@ -35,7 +44,7 @@ struct Source {
 
 #[derive(Debug)]
 struct Running {
-    lists: watch::Receiver<Claims>,
+    lists: watch::Receiver<Watched<Claims>>,
     task: Call<Infallible>,
 }
 
@@ -74,17 +83,20 @@ impl<T: Clone + PartialEq + Send + 'static> Watch<T> {
     ///
     /// # Errors
     /// The daemon refuses, or has never answered this session. The next call tries again.
-    pub async fn changed(&mut self) -> Result<T, SessionError> {
+    pub async fn changed(&mut self) -> Result<Watched<T>, SessionError> {
         if self.background.is_forked() {
             return Err(SessionError::Forked);
         }
         let running = self.running.get_or_insert_with(|| {
-            let (sender, lists) = watch::channel(Claims::default());
+            let (sender, lists) = watch::channel(Watched::Unknown(String::new()));
             let task = self.background.spawn(self.source.clone().follow(sender));
             Running { lists, task }
         });
         while running.lists.changed().await.is_ok() {
-            let value = (self.select)(running.lists.borrow_and_update().clone());
+            let value = match running.lists.borrow_and_update().clone() {
+                Watched::Known(list) => Watched::Known((self.select)(list)),
+                Watched::Unknown(reason) => Watched::Unknown(reason),
+            };
             if self.last.as_ref() != Some(&value) {
                 self.last = Some(value.clone());
                 return Ok(value);
@@ -92,13 +104,14 @@ impl<T: Clone + PartialEq + Send + 'static> Watch<T> {
         }
         let Err(error) = (&mut running.task).await;
         self.running = None;
+        self.last = None;
         Err(error)
     }
 }
 
 /// It never ends.
 impl<T: Clone + PartialEq + Send + 'static> Iterator for Watch<T> {
-    type Item = Result<T, SessionError>;
+    type Item = Result<Watched<T>, SessionError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         Some(block_on(self.changed()))
@@ -112,19 +125,34 @@ impl Source {
             .await
     }
 
-    async fn follow(mut self, lists: watch::Sender<Claims>) -> Result<Infallible, SessionError> {
+    async fn follow(
+        mut self,
+        lists: watch::Sender<Watched<Claims>>,
+    ) -> Result<Infallible, SessionError> {
         self.query.watch = true;
         loop {
-            match self.ask().await {
-                Ok(mut lines) => {
-                    while let Ok(list) = lines.next().await {
-                        lists.send_replace(list);
-                    }
-                }
-                Err(error) if self.endpoint.may_recover(&error) => {}
-                Err(error) => return Err(error),
+            let Err(error) = self.follow_connection(&lists).await;
+            if !self.endpoint.may_recover(&error) {
+                return Err(error);
             }
+            lists.send_replace(Watched::Unknown(error.to_string()));
             sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    async fn follow_connection(
+        &self,
+        lists: &watch::Sender<Watched<Claims>>,
+    ) -> Result<Infallible, SessionError> {
+        let mut lines = self.ask().await?;
+        loop {
+            lists.send_replace(match lines.next_unless_silent(ANSWER_MAX).await? {
+                ClaimsUpdate::Known(list) => Watched::Known(list),
+                ClaimsUpdate::Unknown { error } if ClaimsUpdate::is_temporary(&error) => {
+                    Watched::Unknown(error.message)
+                }
+                ClaimsUpdate::Unknown { error } => return Err(SessionError::Refused(error)),
+            });
         }
     }
 }

@@ -11,13 +11,17 @@ use lab::{
     system_tests,
 };
 
-use super::{jobs::one_node, sessions::shell};
+use super::{
+    jobs::one_node,
+    sessions::{PATIENT, open, shell},
+};
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     system_tests![
         [] a_user_without_a_name_is_refused,
         [Need::Packages(&["curl"])] a_users_lists_are_paced,
         [Need::Packages(&["curl"])] a_hanging_name_service_costs_a_user_only_its_own_slots,
+        [Need::Packages(&["curl"])] a_node_that_cannot_know_says_so_and_gives_no_list,
     ]
 }
 
@@ -90,4 +94,38 @@ fn a_hanging_name_service_costs_a_user_only_its_own_slots() {
         "this user has 64",
     );
     shell(&cluster, 1, "corosyncctl lock job -- echo ran").wait_line("ran");
+}
+
+fn a_node_that_cannot_know_says_so_and_gives_no_list() {
+    let mut cluster = Cluster::start(Spec::with_quorum());
+    let _entry = open(&cluster, 2, PATIENT)
+        .register("web", "two")
+        .wait()
+        .expect("an entry");
+    let request = format!("{CURL} http://localhost/v1/claims");
+    let mut http = shell(&cluster, 1, &format!("{request}?watch=true"));
+    wait_text(&mut http, "two");
+    let mut watch = shell(&cluster, 1, "corosyncctl claims --json --watch web");
+    wait_text(&mut watch, "two");
+
+    cluster.network().cut(&[1], &[2, 3]);
+    wait_text(&mut watch, "no quorum");
+    shell(&cluster, 1, "corosyncctl claims web; echo $?").wait_line("3");
+    wait_text(&mut http, r#"{"error":{"kind":"no_quorum""#);
+    shell(&cluster, 1, &format!("{request} -w '%{{http_code}}'")).wait_line("409");
+    cluster.network().heal();
+    wait_text(&mut http, "two");
+    wait_text(&mut watch, "two");
+
+    cluster.node_mut(1).kill();
+    wait_text(&mut watch, "error");
+    cluster.start_node(1);
+    wait_text(&mut watch, "two");
+
+    cluster.node_mut(1).pause();
+    wait_text(&mut watch, "does not answer");
+    cluster.node_mut(1).resume();
+    wait_text(&mut watch, "two");
+    let lines = watch.history();
+    assert!(!lines.concat().contains("[]"), "{lines:#?}");
 }

@@ -17,7 +17,7 @@ use std::{
 };
 
 use corosync_client::session::{
-    ClaimQuery, ClaimState, Claims, ErrorKind, Session, SessionError, SessionOptions,
+    ClaimQuery, ClaimState, Claims, ErrorKind, Session, SessionError, SessionOptions, Watched,
 };
 use histories::Tenure;
 use lab::{
@@ -505,10 +505,11 @@ fn what_cannot_be_safe_is_refused_with_its_reason() {
     pair.network().cut(&[1], &[2]);
     guard.lost().wait().expect("no fork");
     drop(guard);
-    let names_two_node = |list: Result<Claims, _>| {
-        list.expect("a list")
+    let names_two_node = |list: Result<Watched<Claims>, _>| match list.expect("a list") {
+        Watched::Known(list) => list
             .obstacle
-            .is_some_and(|it| it.message.contains("two_node"))
+            .is_some_and(|it| it.message.contains("two_node")),
+        Watched::Unknown(_) => false,
     };
     assert!(
         session
