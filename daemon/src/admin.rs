@@ -12,6 +12,7 @@ mod host;
 mod members;
 mod metrics;
 mod routes;
+mod selections;
 mod server;
 mod session;
 mod streams;
@@ -138,6 +139,7 @@ impl Admin {
         let routes = Routes::new(Loop(caller), history, claim_changes.subscribe());
         let access = Arc::default();
         let handle = tasks.0.handle().clone();
+        handle.spawn(Arc::clone(&routes.claims.selections).follow());
         server::start_local(
             tasks,
             config.ipc.instance.as_deref(),

@@ -27,7 +27,7 @@ use crate::observe::HistoryWriter;
 pub(super) struct Routes {
     main_loop: Loop,
     pub(super) members: Queries,
-    claims: ClaimLists,
+    pub(super) claims: ClaimLists,
     pub(super) slots: StreamSlots,
     public: Arc<Mutex<Option<Public>>>,
     /// Held for [`USER_INTERVAL`] before each request of a user other than root.

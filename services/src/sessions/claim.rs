@@ -81,6 +81,26 @@ impl OrderedClaim {
             && query.state.is_none_or(|state| state == self.state)
     }
 
+    /// The claims that only one of two lists has in this form. Both are in the order of the table.
+    pub fn differences<'a>(mut old: &'a [Self], mut new: &'a [Self]) -> Vec<&'a Self> {
+        let position = |claim: &'a Self| (&claim.terms.key, claim.ticket, claim.id);
+        let mut differences = Vec::new();
+        while let ([before, old_rest @ ..], [after, new_rest @ ..]) = (old, new) {
+            if before == after {
+                old = old_rest;
+                new = new_rest;
+            } else if position(before) <= position(after) {
+                differences.push(before);
+                old = old_rest;
+            } else {
+                differences.push(after);
+                new = new_rest;
+            }
+        }
+        differences.extend(old.iter().chain(new));
+        differences
+    }
+
     /// The claim as clients see it.
     pub fn describe(&self) -> Claim {
         Claim {

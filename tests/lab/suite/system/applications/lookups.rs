@@ -5,8 +5,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use corosync_client::session::Watched;
 use lab::{
-    Cluster, Program, Spec,
+    Cluster, Program, Spec, median,
     sandbox::{self, Need},
     system_tests,
 };
@@ -22,6 +23,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [Need::Packages(&["curl"])] a_users_lists_are_paced,
         [Need::Packages(&["curl"])] a_hanging_name_service_costs_a_user_only_its_own_slots,
         [Need::Packages(&["curl"])] a_node_that_cannot_know_says_so_and_gives_no_list,
+        [Need::Packages(&["curl"])] a_change_costs_nothing_for_the_watchers_of_other_names,
     ]
 }
 
@@ -128,4 +130,52 @@ fn a_node_that_cannot_know_says_so_and_gives_no_list() {
     wait_text(&mut watch, "two");
     let lines = watch.history();
     assert!(!lines.concat().contains("[]"), "{lines:#?}");
+}
+
+/// It judges the daemon's CPU time, which other load on the machine hardly changes. The delays are
+/// only printed.
+fn a_change_costs_nothing_for_the_watchers_of_other_names() {
+    let mut cluster = one_node();
+    let session = open(&cluster, 1, PATIENT);
+    let mut watch = session.watch_entries("probe");
+    let mut wait_for = |count| {
+        watch.any(
+            |list| matches!(list.expect("a list"), Watched::Known(list) if list.len() == count),
+        )
+    };
+    let mut measure = |cluster: &mut Cluster| {
+        let before = cluster.node_mut(1).daemon().cpu_time();
+        let mut delays = Vec::new();
+        for _ in 0..50 {
+            let start = Instant::now();
+            let entry = session.register("probe", "").wait().expect("an entry");
+            wait_for(1);
+            delays.push(start.elapsed());
+            drop(entry);
+            wait_for(0);
+        }
+        let cost = cluster.node_mut(1).daemon().cpu_time() - before;
+        println!("median delay {:?}, CPU time {cost:?}", median(&delays));
+        cost
+    };
+    let idle = measure(&mut cluster);
+
+    // Each watcher has another prefix of this name, so they cannot share their answers.
+    let name = "w".repeat(100);
+    let register = |_| session.register(&name, "").wait().expect("an entry");
+    let _entries: Vec<_> = (0..300).map(register).collect();
+    let start_watcher = |length| {
+        let url = format!(
+            "http://localhost/v1/claims?watch=true&prefix={}",
+            &name[..length]
+        );
+        shell(&cluster, 1, &format!("exec {CURL} '{url}'"))
+    };
+    let mut watchers: Vec<_> = (1..=100).map(start_watcher).collect();
+    for watcher in &mut watchers {
+        wait_text(watcher, &name);
+    }
+    // To encode their answers again would cost hundreds of times as much. The kernel counts in
+    // steps of 10 ms.
+    assert!(measure(&mut cluster) < 10 * (idle + Duration::from_millis(50)));
 }
