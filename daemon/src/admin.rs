@@ -22,7 +22,7 @@ mod tests;
 use std::{
     collections::BTreeMap,
     io,
-    sync::{Arc, Mutex},
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
@@ -42,10 +42,7 @@ use tokio::{
 
 pub(crate) use self::host::Host;
 use self::routes::Routes;
-use crate::{
-    observe::{EventCounts, HistoryWriter},
-    worker::lock,
-};
+use crate::observe::{EventCounts, HistoryWriter};
 
 /// A request of a task to the loop. The reply is dropped if the task has ended.
 #[derive(Debug)]
@@ -106,7 +103,7 @@ pub(crate) struct Admin {
     calls: mpsc::Receiver<Call>,
     tasks: Handle,
     routes: Routes,
-    access: Arc<Mutex<Access>>,
+    access: watch::Sender<Access>,
     /// Waits for the result of the current query.
     pub(crate) asker: Option<oneshot::Sender<Answers>>,
     /// The commands without an outcome. Their clients may be gone.
@@ -136,15 +133,20 @@ impl Admin {
     pub(crate) fn start(tasks: Tasks, config: &Config, history: HistoryWriter) -> io::Result<Self> {
         let (caller, calls) = mpsc::channel(CALLS_MAX);
         let claim_changes = watch::Sender::new(());
-        let routes = Routes::new(Loop(caller), history, claim_changes.subscribe());
-        let access = Arc::default();
+        let access = watch::Sender::default();
+        let routes = Routes::new(
+            Loop(caller),
+            history,
+            claim_changes.subscribe(),
+            access.subscribe(),
+        );
         let handle = tasks.0.handle().clone();
         handle.spawn(Arc::clone(&routes.claims.selections).follow());
         server::start_local(
             tasks,
             config.ipc.instance.as_deref(),
             routes.clone(),
-            Arc::clone(&access),
+            access.subscribe(),
         )?;
         if let Some(address) = config.observe.metrics_address {
             server::start_network(address, routes.clone())?;
@@ -163,9 +165,9 @@ impl Admin {
         })
     }
 
-    /// Sets which users may connect.
+    /// Sets which users may connect, and ends the watches of the others.
     pub(crate) fn authorise(&self, access: &Access) {
-        lock(&self.access).clone_from(access);
+        self.access.send_replace(access.clone());
     }
 
     /// The next request of a task.

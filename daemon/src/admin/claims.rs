@@ -7,6 +7,8 @@ use std::{sync::Arc, time::Duration};
 
 use api::{ClaimKind, ClaimQuery, ClaimState, ClaimsUpdate, Error, ErrorKind};
 use bytes::Bytes;
+use rustix::process::geteuid;
+use services::executive::Access;
 use tokio::{
     sync::{mpsc, watch},
     time::{Instant, sleep, timeout},
@@ -23,15 +25,21 @@ use super::{
 #[derive(Clone)]
 pub(super) struct ClaimLists {
     pub(super) selections: Arc<Selections>,
+    access: watch::Receiver<Access>,
 }
 
 /// A watch is never silent for longer, so that its client can notice a frozen daemon.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 
 impl ClaimLists {
-    pub(super) fn new(main_loop: Loop, changes: watch::Receiver<()>) -> Self {
+    pub(super) fn new(
+        main_loop: Loop,
+        changes: watch::Receiver<()>,
+        access: watch::Receiver<Access>,
+    ) -> Self {
         Self {
             selections: Arc::new(Selections::new(main_loop, changes)),
+            access,
         }
     }
 
@@ -66,7 +74,9 @@ impl ClaimLists {
         let (lines, body) = Lines::new(first.clone());
         tokio::spawn(async move {
             let error = tokio::select! {
+                biased;
                 () = lines.closed() => return,
+                error = self.loss_of_right(caller) => error,
                 Err(error) = self.watch(&selection, changes, first, &lines) => error,
             };
             drop(
@@ -76,6 +86,15 @@ impl ClaimLists {
             );
         });
         Ok(body)
+    }
+
+    async fn loss_of_right(&self, caller: Caller) -> Error {
+        let own_uid = geteuid().as_raw();
+        let is_lost = |access: &Access| access.right_of(caller.process, own_uid).is_none();
+        match self.access.clone().wait_for(is_lost).await {
+            Ok(_) => Error::new(ErrorKind::Forbidden, "this user has lost its right to read"),
+            Err(_) => super::stopping(),
+        }
     }
 
     /// Sends each new answer, until the client is gone.

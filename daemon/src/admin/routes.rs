@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use api::{Command, Error, ErrorKind, Health, NodeState, Wait};
 use bytes::Bytes;
 use hyper::{Method, Request, StatusCode, body::Incoming, header::ACCEPT, http::request::Parts};
-use services::executive::Right;
+use services::executive::{Access, Right};
 use tokio::{
     sync::{Mutex, watch},
     time::{Instant, sleep},
@@ -56,9 +56,10 @@ impl Routes {
         main_loop: Loop,
         history: HistoryWriter,
         claim_changes: watch::Receiver<()>,
+        access: watch::Receiver<Access>,
     ) -> Self {
         Self {
-            claims: ClaimLists::new(main_loop.clone(), claim_changes),
+            claims: ClaimLists::new(main_loop.clone(), claim_changes, access),
             slots: StreamSlots::default(),
             members: Queries::new(main_loop.clone(), history),
             main_loop,

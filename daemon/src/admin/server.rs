@@ -16,7 +16,7 @@ use std::{
         unix::net::{SocketAddr as UnixAddress, UnixListener as StdUnixListener},
     },
     pin::Pin,
-    sync::{Arc, Mutex},
+    sync::Arc,
     task::{Context, Poll, ready},
     thread,
     time::Duration,
@@ -40,7 +40,7 @@ use services::executive::{Access, ClientProcess, Right};
 use tokio::{
     io::{AsyncRead, AsyncWrite, Interest, ReadBuf},
     net::{TcpListener, UnixListener, UnixStream},
-    sync::mpsc,
+    sync::{mpsc, watch},
     time::{sleep, timeout},
 };
 use tracing::warn;
@@ -51,10 +51,7 @@ use super::{
     routes::Routes,
     streams::{Lines, StreamSlot},
 };
-use crate::{
-    net::{Connections, CpuBudget},
-    worker::lock,
-};
+use crate::net::{Connections, CpuBudget};
 
 /// A client must send the head of its request within this time, and then the body.
 const REQUEST_MAX: Duration = Duration::from_secs(2);
@@ -87,7 +84,7 @@ pub(super) fn start_local(
     tasks: Tasks,
     instance: Option<&str>,
     routes: Routes,
-    access: Arc<Mutex<Access>>,
+    access: watch::Receiver<Access>,
 ) -> io::Result<()> {
     let name = socket_name(instance);
     let listener = bind(format!("@{name}"), UnixListener::from_std, move || {
@@ -127,7 +124,7 @@ pub(super) fn start_network(address: SocketAddr, routes: Routes) -> io::Result<(
     })
 }
 
-async fn serve_local(listener: UnixListener, routes: Routes, access: &Mutex<Access>) {
+async fn serve_local(listener: UnixListener, routes: Routes, access: &watch::Receiver<Access>) {
     let (arrive, arrivals) = mpsc::channel(1);
     tokio::spawn(serve_arrivals(arrivals, routes));
     let mut silent = Connections::new(SILENT_MAX);
@@ -194,14 +191,14 @@ async fn serve_network(listener: TcpListener, routes: Routes) {
 }
 
 /// `None` if the client has no right.
-fn identify(stream: &UnixStream, access: &Mutex<Access>) -> Option<Caller> {
+fn identify(stream: &UnixStream, access: &watch::Receiver<Access>) -> Option<Caller> {
     let peer = getsockopt(stream, PeerCredentials).ok()?;
     let process = ClientProcess {
         pid: u32::try_from(peer.pid()).unwrap_or(0),
         uid: peer.uid(),
         gid: peer.gid(),
     };
-    let right = lock(access).right_of(process, geteuid().as_raw())?;
+    let right = access.borrow().right_of(process, geteuid().as_raw())?;
     Some(Caller { process, right })
 }
 

@@ -7,7 +7,7 @@ use std::{
 
 use corosync_client::session::Watched;
 use lab::{
-    Cluster, Program, Spec, median,
+    Cluster, Ended, HANG, Program, Spec, median,
     sandbox::{self, Need},
     system_tests,
 };
@@ -24,6 +24,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [Need::Packages(&["curl"])] a_hanging_name_service_costs_a_user_only_its_own_slots,
         [Need::Packages(&["curl"])] a_node_that_cannot_know_says_so_and_gives_no_list,
         [Need::Packages(&["curl"])] a_change_costs_nothing_for_the_watchers_of_other_names,
+        [] a_watch_ends_with_the_right_of_its_user,
     ]
 }
 
@@ -178,4 +179,15 @@ fn a_change_costs_nothing_for_the_watchers_of_other_names() {
     // To encode their answers again would cost hundreds of times as much. The kernel counts in
     // steps of 10 ms.
     assert!(measure(&mut cluster) < 10 * (idle + Duration::from_millis(50)));
+}
+
+fn a_watch_ends_with_the_right_of_its_user() {
+    let cluster = one_node();
+    grant(&cluster, NOBODY, "read");
+    let mut watch = as_user(&cluster, NOBODY, "corosyncctl claims --watch");
+    watch.wait_word("KIND");
+    let revoke = format!("corosync-cmapctl -d uidgid.uid.{NOBODY}; echo $?");
+    shell(&cluster, 1, &revoke).wait_line("0");
+    wait_text(&mut watch, "has lost its right");
+    assert_eq!(watch.process().wait(HANG), Some(Ended::Exit(1)));
 }
