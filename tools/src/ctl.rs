@@ -119,13 +119,18 @@ enum Command {
     Lock(Lock),
     /// Run a command as the leader of an election.
     ///
-    /// Like `lock`. Other programs can ask for the leader and its value, or watch them.
+    /// Like `lock`. Other programs can ask for the leader and its value, or watch them. A lock and
+    /// an election with the same name do not exclude each other.
     Elect(Lock),
     /// Run a command while it is in the service registry.
     ///
     /// If the entry is lost, the command is killed, and the exit status is 75.
     Register(GuardedJob),
-    /// List locks, leaders and registry entries, and who waits.
+    /// Print the value of an election's leader.
+    ///
+    /// Prints its process and node if it has no value. Exits with status 69 if there is no leader.
+    Leader(claims::Leader),
+    /// List your locks, leaders and registry entries, and who waits.
     Claims(claims::Options),
     /// Create a new cluster with this machine as its first node.
     ///
@@ -259,6 +264,7 @@ fn run(options: &Options) -> Result<Exit, Failure> {
         Command::Lock(lock) => lock::run(lock, ClaimKind::Lock, daemon),
         Command::Elect(lock) => lock::run(lock, ClaimKind::Election, daemon),
         Command::Register(job) => lock::register(job, daemon),
+        Command::Leader(leader) => claims::leader(leader, daemon, options.json),
         Command::Claims(claims) => claims::run(claims, daemon, options.json),
         Command::Init(init) => init::run(init, daemon, options.json),
         Command::Node(node) => node::run(node, daemon, options.json),

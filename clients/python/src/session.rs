@@ -65,8 +65,12 @@ impl Session {
         Call::new(async { Ok(call.await?) })
     }
 
-    fn entries(&self, prefix: &str) -> Call {
-        let call = self.0.entries(prefix);
+    fn entries(&self, name: &str, prefix: bool) -> Call {
+        let call = if prefix {
+            self.0.entries_with_prefix(name)
+        } else {
+            self.0.entries(name)
+        };
         Call::new(async { Ok(call.await?) })
     }
 
@@ -74,8 +78,12 @@ impl Session {
         Watch::new(self.0.watch_leader(election))
     }
 
-    fn watch_entries(&self, prefix: &str) -> Watch {
-        Watch::new(self.0.watch_entries(prefix))
+    fn watch_entries(&self, name: &str, prefix: bool) -> Watch {
+        Watch::new(if prefix {
+            self.0.watch_entries_with_prefix(name)
+        } else {
+            self.0.watch_entries(name)
+        })
     }
 }
 

@@ -64,13 +64,19 @@ class Threads(unittest.TestCase):
 
     def test_a_watch_follows_the_registry(self) -> None:
         name = fresh()
-        watch = Session().watch_entries(name)
+        watch = Session().watch_entries(name, prefix=True)
         self.assertEqual(next(watch), [])
         with Entry(name + "/web", "10.0.0.1"):
             entries = next(watch)
             assert isinstance(entries, list)
             self.assertEqual([entry.value for entry in entries], ["10.0.0.1"])
         self.assertEqual(next(watch), [])
+
+    def test_a_name_is_exact_unless_a_prefix_is_asked_for(self) -> None:
+        name, session = fresh(), Session()
+        with Entry(name), Entry(name + "mail"):
+            self.assertEqual([entry.name for entry in session.entries(name).wait()], [name])
+            self.assertEqual(len(session.entries(name, prefix=True).wait()), 2)
 
     def test_mistakes_are_named(self) -> None:
         for lock in Lock(""), Lock("x", "v" * 100_000), Lock("x", session=Session(timeout=61)):

@@ -230,13 +230,28 @@ impl Session {
         })
     }
 
-    /// The registry entries in this node's partition whose names begin with `prefix`, by name.
-    pub fn entries(&self, prefix: &str) -> Call<Vec<Claim>> {
-        self.watch_entries(prefix).once()
+    /// The registry entries with exactly this name. [`Self::claims`] has the errors.
+    pub fn entries(&self, name: &str) -> Call<Vec<Claim>> {
+        self.watch_entries(name).once()
     }
 
     /// The same now, and after each change.
-    pub fn watch_entries(&self, prefix: &str) -> Watch<Vec<Claim>> {
+    pub fn watch_entries(&self, name: &str) -> Watch<Vec<Claim>> {
+        let query = ClaimQuery {
+            kind: Some(ClaimKind::Entry),
+            name: Some(name.to_owned()),
+            ..ClaimQuery::default()
+        };
+        self.watch(query, |list| list.claims)
+    }
+
+    /// The registry entries whose names begin with `prefix`, by name.
+    pub fn entries_with_prefix(&self, prefix: &str) -> Call<Vec<Claim>> {
+        self.watch_entries_with_prefix(prefix).once()
+    }
+
+    /// The same now, and after each change.
+    pub fn watch_entries_with_prefix(&self, prefix: &str) -> Watch<Vec<Claim>> {
         let query = ClaimQuery {
             kind: Some(ClaimKind::Entry),
             prefix: prefix.to_owned(),

@@ -1,7 +1,7 @@
-//! `corosyncctl claims`: who holds and waits for what.
+//! `corosyncctl claims` and `leader`: who holds and waits for what.
 
 use std::{
-    thread,
+    io, thread,
     time::{Duration, Instant},
 };
 
@@ -24,7 +24,7 @@ pub(crate) struct Options {
     #[arg(long, value_parser = ["lock", "election", "entry"])]
     kind: Option<String>,
 
-    /// Only the names of this user.
+    /// The names of this user instead of your own, or `*` for those of all users.
     #[arg(long, value_name = "USER")]
     owner: Option<String>,
 
@@ -33,17 +33,47 @@ pub(crate) struct Options {
     watch: bool,
 
     /// Only names that begin like this.
+    #[arg(long, conflicts_with = "name")]
     prefix: Option<String>,
+
+    /// Only this name.
+    name: Option<String>,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Leader {
+    /// The election of this user instead of your own.
+    #[arg(long, value_name = "USER")]
+    owner: Option<String>,
+
+    /// The name of the election.
+    name: String,
+}
+
+/// `EX_UNAVAILABLE` of sysexits.h.
+const NO_LEADER: u8 = 69;
+
+pub(super) fn leader(options: &Leader, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
+    let session = open(daemon, options.owner.clone())?;
+    let Some(leader) = ask(daemon, || session.leader(&options.name))? else {
+        let text = format!("the election {:?} has no leader", options.name);
+        return Err(Failure::with_code(text, NO_LEADER));
+    };
+    let line = if leader.value.is_empty() {
+        format!("process {} on node {}\n", leader.pid, leader.node)
+    } else {
+        // Another user's value must not control the terminal, or pass for several lines.
+        leader.value.replace(char::is_control, " ") + "\n"
+    };
+    print(as_json, &leader, &line)?;
+    Ok(Exit::Done)
 }
 
 pub(super) fn run(options: &Options, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
-    let session = Session::with(SessionOptions {
-        instance: daemon.instance().map(str::to_owned),
-        ..SessionOptions::default()
-    })?;
+    let session = open(daemon, options.owner.clone())?;
     let is_chosen = |kind: &ClaimKind| options.kind.as_deref() == Some(kind.name());
     let query = ClaimQuery {
-        owner: Some(options.owner.as_deref().unwrap_or("*").to_owned()),
+        name: options.name.clone(),
         kind: ClaimKind::ALL.iter().copied().find(is_chosen),
         prefix: options.prefix.clone().unwrap_or_default(),
         ..ClaimQuery::default()
@@ -60,6 +90,14 @@ pub(super) fn run(options: &Options, daemon: &Daemon, as_json: bool) -> Result<E
         show(ask(daemon, || session.claims(query.clone()))?)?;
     }
     Ok(Exit::Done)
+}
+
+fn open(daemon: &Daemon, owner: Option<String>) -> io::Result<Session> {
+    Session::with(SessionOptions {
+        owner,
+        instance: daemon.instance().map(str::to_owned),
+        ..SessionOptions::default()
+    })
 }
 
 /// Repeats a call while the daemon is busy, until the timeout.

@@ -17,7 +17,10 @@ const GROUPS: [(&str, &[&str]); 5] = [
         &["init", "node", "arbiter", "config", "key", "reload"],
     ),
     ("Maintain", &["restart", "pause-expected"]),
-    ("Run programs", &["lock", "elect", "register", "claims"]),
+    (
+        "Run programs",
+        &["lock", "elect", "register", "leader", "claims"],
+    ),
     (
         "Install and migrate",
         &["takeover", "convert", "completions"],

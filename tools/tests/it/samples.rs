@@ -473,6 +473,7 @@ fn the_json_of_earlier_releases_is_still_printed() {
         "lock",
         "elect",
         "register",
+        "leader",
         "claims",
         "completions",
     ];

@@ -76,13 +76,13 @@ class Session:
         """The same now, and after each change."""
         return self._open().watch_leader(election)
 
-    def entries(self, prefix: str = "") -> Call[list[Claim]]:
-        """The registry entries in this node's partition whose names begin with ``prefix``."""
-        return self._open().entries(prefix)
+    def entries(self, name: str, *, prefix: bool = False) -> Call[list[Claim]]:
+        """The registry entries with this name, or with ``prefix`` those whose names begin so. Raises like `leader`."""
+        return self._open().entries(name, prefix)
 
-    def watch_entries(self, prefix: str = "") -> Watch[list[Claim] | Unknown]:
+    def watch_entries(self, name: str, *, prefix: bool = False) -> Watch[list[Claim] | Unknown]:
         """The same now, and after each change. A slow reader gets only the latest list."""
-        return self._open().watch_entries(prefix)
+        return self._open().watch_entries(name, prefix)
 
 
 _DEFAULT = Session()

@@ -25,6 +25,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [Need::Packages(&["curl"])] a_node_that_cannot_know_says_so_and_gives_no_list,
         [Need::Packages(&["curl"])] a_change_costs_nothing_for_the_watchers_of_other_names,
         [] a_watch_ends_with_the_right_of_its_user,
+        [] a_lookup_is_exact_and_sees_only_its_users_names,
     ]
 }
 
@@ -190,4 +191,35 @@ fn a_watch_ends_with_the_right_of_its_user() {
     shell(&cluster, 1, &revoke).wait_line("0");
     wait_text(&mut watch, "has lost its right");
     assert_eq!(watch.process().wait(HANG), Some(Ended::Exit(1)));
+}
+
+fn a_lookup_is_exact_and_sees_only_its_users_names() {
+    let cluster = one_node();
+    grant(&cluster, NOBODY, "use");
+    let _leaders =
+        [(NOBODY, "job foreign"), (0, "job own"), (0, "job2 longer")].map(|(uid, claim)| {
+            let job = "sh -c 'echo leading; exec sleep 1000'";
+            let mut leader = as_user(
+                &cluster,
+                uid,
+                &format!("corosyncctl elect {claim} -- {job}"),
+            );
+            leader.wait_line("leading");
+            leader
+        });
+    for (arguments, last_words) in [
+        ("claims job", "VALUE own"),
+        ("claims --prefix job", "VALUE own longer"),
+        ("claims --owner '*' job", "VALUE foreign own"),
+        ("leader job", "own"),
+        ("leader --owner nobody job", "foreign"),
+        ("leader jo; echo $?", "69"),
+    ] {
+        let lines = shell(&cluster, 1, &format!("corosyncctl {arguments}")).whole_output();
+        let found: Vec<_> = lines
+            .iter()
+            .filter_map(|it| it.rsplit(' ').next())
+            .collect();
+        assert_eq!(found.join(" "), last_words, "{arguments}");
+    }
 }

@@ -433,7 +433,7 @@ fn names_belong_to_their_user() {
         (0, "lock -n --owner 65534 job -- true", "is held by process"),
         (0, "lock -n --owner nobdy job -- true", "is no user"),
         (1, "lock job -- true", "may not have a session"),
-        (1, "claims", "nobody"),
+        (1, "claims --owner '*'", "nobody"),
         (4002, "lock job -- true", "may not ask the daemon"),
     ] {
         run(uid, arguments).wait(answer, |line| line.contains(answer).then_some(()));
