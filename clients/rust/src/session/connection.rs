@@ -184,7 +184,12 @@ impl Connection {
 
     fn end(&self, id: u64, error: SessionError) {
         if let Some(status) = self.state().claims.remove(&id) {
-            status.send_modify(|status| status.phase = ClaimPhase::Ended(error));
+            // The daemon has freed the name, so no time is left. After a split brain, for example,
+            // another holder runs already.
+            status.send_replace(ClaimStatus {
+                phase: ClaimPhase::Ended(error),
+                deadline: Duration::ZERO,
+            });
         }
     }
 

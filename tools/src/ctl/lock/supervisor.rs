@@ -2,7 +2,7 @@
 //! that is.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::HashMap,
     fs, io,
     os::unix::process::CommandExt as _,
     process::Command,
@@ -12,6 +12,7 @@ use std::{
 };
 
 use rustix::{
+    io::Errno,
     process::{self, Pid, Signal, WaitOptions, WaitStatus},
     time::{ClockId, clock_gettime},
 };
@@ -26,9 +27,21 @@ use crate::Failure;
 pub(super) struct Supervisor {
     signals: Receiver<i32>,
     /// Children from before `exec`, such as a shell's process substitutions.
-    inherited: BTreeSet<i32>,
+    inherited: Vec<Pid>,
     child: Option<Pid>,
-    was_signalled: bool,
+    /// The child's process group, which can outlast it.
+    group: Option<Pid>,
+    has_children: bool,
+    /// The last signal that has asked this process to end.
+    ending: Option<Signal>,
+}
+
+/// A process as `/proc` shows it.
+struct ProcessStat {
+    pid: Pid,
+    parent: Option<Pid>,
+    /// `None` if it was made outside of this PID namespace.
+    group: Option<Pid>,
 }
 
 /// What has happened to the child.
@@ -57,20 +70,22 @@ impl Supervisor {
         let mut source = Signals::new(passed.chain([SIGCHLD]))?;
         let (sender, signals) = mpsc::channel();
         thread::spawn(move || source.forever().try_for_each(|signal| sender.send(signal)));
-        let inherited = children()?
-            .remove(&process::getpid().as_raw_pid())
-            .unwrap_or_default();
+        let inherited = children()?.remove(&process::getpid()).unwrap_or_default();
         Ok(Self {
             signals,
-            inherited,
+            inherited: inherited.iter().map(|child| child.pid).collect(),
             child: None,
-            was_signalled: false,
+            group: None,
+            has_children: false,
+            ending: None,
         })
     }
 
     /// Starts the child in a process group of its own.
     pub(super) fn spawn(&mut self, command: &mut Command) -> io::Result<()> {
         self.child = Some(Pid::from_child(&command.process_group(0).spawn()?));
+        self.group = self.child;
+        self.has_children = true;
         Ok(())
     }
 
@@ -85,7 +100,9 @@ impl Supervisor {
             Some(Signal::CHILD) | None => {}
             // A stopped process would not handle it.
             Some(signal) => {
-                self.was_signalled |= !matches!(signal, Signal::USR1 | Signal::USR2);
+                if !matches!(signal, Signal::USR1 | Signal::USR2) {
+                    self.ending = Some(signal);
+                }
                 self.signal_group(signal);
                 self.signal_group(Signal::CONT);
             }
@@ -103,32 +120,29 @@ impl Supervisor {
 
     /// Whether this process was asked to end.
     pub(super) fn was_signalled(&self) -> bool {
-        self.was_signalled
+        self.ending.is_some()
+    }
+
+    /// Whether any descendant was left at the last [`Self::wait`].
+    pub(super) fn has_children(&self) -> bool {
+        self.has_children
     }
 
     pub(super) fn signal_group(&self, signal: Signal) {
-        if let Some(child) = self.child {
-            let _ = process::kill_process_group(child, signal);
+        if let Some(group) = self.group {
+            let _ = process::kill_process_group(group, signal);
         }
     }
 
-    /// Sends a signal to all descendants. Returns whether there may be any.
-    pub(super) fn signal_all(&self, signal: Signal) -> bool {
-        let Ok(mut children) = children() else {
-            self.signal_group(signal);
-            return true;
-        };
-        let own = children
-            .remove(&process::getpid().as_raw_pid())
-            .unwrap_or_default();
-        let mut open: Vec<i32> = own.difference(&self.inherited).copied().collect();
-        let has_any = !open.is_empty();
-        while let Some(pid) = open.pop() {
-            // It fails for a process that has just ended, or belongs to another user.
-            let _ = Pid::from_raw(pid).map(|pid| process::kill_process(pid, signal));
-            open.extend(children.remove(&pid).unwrap_or_default());
+    /// Asks all descendants to end.
+    pub(super) fn terminate_all(&self) {
+        for found in self.descendants().into_iter().flatten() {
+            // Many programs take a second SIGTERM as an order to skip their cleanup.
+            if self.ending != Some(Signal::TERM) || found.group != self.group {
+                let _ = process::kill_process(found.pid, Signal::TERM);
+                let _ = process::kill_process(found.pid, Signal::CONT);
+            }
         }
-        has_any
     }
 
     /// Kills all descendants, and waits until none is left.
@@ -138,47 +152,83 @@ impl Supervisor {
     pub(super) fn kill_all(&mut self) {
         // The scan takes long on a machine with many processes.
         self.signal_group(Signal::KILL);
-        while self.signal_all(Signal::KILL) {
+        loop {
+            let left = self.descendants();
+            if left.as_ref().is_ok_and(Vec::is_empty) {
+                return;
+            }
+            for found in left.into_iter().flatten() {
+                let _ = process::kill_process(found.pid, Signal::KILL);
+            }
             self.wait(POLL);
         }
+    }
+
+    /// Parents come before their children.
+    fn descendants(&self) -> io::Result<Vec<ProcessStat>> {
+        let mut children = children()?;
+        let mut open = children.remove(&process::getpid()).unwrap_or_default();
+        open.retain(|child| !self.inherited.contains(&child.pid));
+        let mut descendants = Vec::new();
+        while let Some(next) = open.pop() {
+            open.extend(children.remove(&next.pid).unwrap_or_default());
+            descendants.push(next);
+        }
+        Ok(descendants)
     }
 
     /// Reaps all children that have ended. Returns the latest status of the one that it has
     /// started.
     fn reap(&mut self) -> Option<WaitStatus> {
         let mut latest = None;
-        while let Ok(Some((pid, status))) =
-            process::wait(WaitOptions::NOHANG | WaitOptions::UNTRACED)
-        {
-            if Some(pid) == self.child {
-                latest = Some(status);
-                // The process id of a child that has ended may be given to another process.
-                if !status.stopped() {
-                    self.child = None;
-                }
+        self.has_children = loop {
+            match process::wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
+                Ok(Some((pid, status))) if Some(pid) == self.child => latest = Some(status),
+                Ok(Some(_)) => {}
+                Ok(None) => break true,
+                Err(error) => break error != Errno::CHILD,
             }
+        };
+        // The id of a process or group that has ended may be given to another one.
+        if latest.is_some_and(|status| !status.stopped()) {
+            self.child = None;
         }
+        self.group
+            .take_if(|group| process::test_kill_process_group(*group) == Err(Errno::SRCH));
         latest
     }
 }
 
-/// The children of each process, including those that have ended and are not reaped.
-fn children() -> io::Result<BTreeMap<i32, BTreeSet<i32>>> {
-    let parent = |pid: i32| {
+impl ProcessStat {
+    fn read(pid: Pid) -> Option<Self> {
+        let stat = fs::read(format!("/proc/{}/stat", pid.as_raw_pid())).ok()?;
         // The name in parentheses can contain any byte.
-        let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
         let fields = std::str::from_utf8(stat.rsplit(|byte| *byte == b')').next()?).ok()?;
-        fields.split_whitespace().nth(1)?.parse().ok()
-    };
-    let mut children: BTreeMap<i32, BTreeSet<i32>> = BTreeMap::new();
-    for pid in
-        fs::read_dir("/proc")?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
-    {
-        if let Some(parent) = parent(pid) {
-            children.entry(parent).or_default().insert(pid);
+        let field = |index| fields.split_whitespace().nth(index);
+        Some(Self {
+            pid,
+            parent: parse_pid(field(1)?),
+            group: parse_pid(field(2)?),
+        })
+    }
+}
+
+/// The children of each process, including those that have ended and are not reaped.
+fn children() -> io::Result<HashMap<Pid, Vec<ProcessStat>>> {
+    let pids =
+        fs::read_dir("/proc")?.filter_map(|entry| parse_pid(entry.ok()?.file_name().to_str()?));
+    let mut children: HashMap<Pid, Vec<ProcessStat>> = HashMap::new();
+    for found in pids.filter_map(ProcessStat::read) {
+        if let Some(parent) = found.parent {
+            children.entry(parent).or_default().push(found);
         }
     }
     Ok(children)
+}
+
+/// A process that is just being reaped has the group -1.
+fn parse_pid(text: &str) -> Option<Pid> {
+    Pid::from_raw(text.parse().ok().filter(|number| *number > 0)?)
 }
 
 pub(super) fn failed(error: io::Error) -> Failure {

@@ -10,7 +10,6 @@ use std::{
         unix::{fs::OpenOptionsExt as _, process::CommandExt as _},
     },
     process::Command,
-    thread,
     time::Duration,
 };
 
@@ -18,12 +17,12 @@ use api::milliseconds;
 use corosync_client::session::Guard;
 use rustix::{
     fs::OFlags,
-    io::dup,
+    io::{dup, ioctl_fionbio},
     process::{Signal, getppid, set_parent_process_death_signal},
 };
 
 use super::supervisor::{Change, POLL, Supervisor, failed, now};
-use crate::{Failure, say};
+use crate::Failure;
 
 /// The exit status after a loss: `EX_TEMPFAIL` of sysexits.h.
 pub(super) const LOST: u8 = 75;
@@ -37,9 +36,6 @@ const PARENT: &str = "COROSYNC_LOCK_PARENT";
 /// SIGKILL comes so long before the deadline.
 const KILL_MARGIN: Duration = Duration::from_millis(80);
 
-/// The most time between SIGTERM and SIGKILL.
-const TERM_MAX: Duration = Duration::from_millis(500);
-
 /// The holder's end of the pipe. Each message is the time for SIGKILL in milliseconds of [`now`],
 /// and a byte that is 1 while the claim is held.
 pub(super) struct Deadlines(PipeWriter);
@@ -52,6 +48,7 @@ impl Deadlines {
         command: &[OsString],
     ) -> io::Result<Self> {
         let (reader, writer) = io::pipe()?;
+        ioctl_fionbio(&writer, true)?;
         let mut deadlines = Self(writer);
         deadlines.update(guard);
         // Unlike the originals, these stay open across `exec`.
@@ -74,7 +71,7 @@ impl Deadlines {
         let deadline = now() + guard.time_left();
         let kill_at = milliseconds(deadline.saturating_sub(KILL_MARGIN));
         let message = [&kill_at.to_ne_bytes()[..], &[guard.is_held().into()]].concat();
-        // This fails only if the watchdog has ended, which the supervisor reports.
+        // This fails only if the watchdog has ended, or reads no more because it is killing.
         drop(self.0.write_all(&message));
     }
 }
@@ -99,57 +96,65 @@ fn watch(pipe: i32, command: &[OsString]) -> io::Result<u8> {
     let mut deadline = ReceivedDeadline {
         pipe: options.open(format!("/proc/self/fd/{pipe}"))?,
         kill_at: Duration::ZERO,
+        is_held: false,
     };
     let mut supervisor = Supervisor::new()?;
     if !deadline.may_run() {
         return Ok(LOST);
     }
     supervisor.spawn(this_program(command).env(PARENT, std::process::id().to_string()))?;
-    while deadline.may_run() {
-        match supervisor.wait(POLL) {
-            Some(Change::Ended(code)) => {
-                supervisor.kill_all();
-                return Ok(code);
-            }
-            // Standard error may block, and this thread must not.
-            Some(Change::Stopped) => drop(thread::spawn(|| {
-                say("corosyncctl: the command is stopped; it cannot read from the terminal");
-            })),
-            None => {}
+    let mut code = None;
+    while code.is_none() && deadline.may_run() {
+        if let Some(Change::Ended(ended)) = supervisor.wait(POLL) {
+            code = Some(ended);
         }
     }
-    let kill_at = deadline.kill_at.min(now() + TERM_MAX);
-    if now() < kill_at {
-        supervisor.signal_all(Signal::TERM);
-    }
-    while now() < kill_at && supervisor.wait(POLL).is_none() {}
+    shut_down(&mut supervisor, &mut deadline);
     supervisor.kill_all();
-    Ok(LOST)
+    Ok(code.unwrap_or(LOST))
+}
+
+/// Gives all processes the time that the session has left. The end of the command does not cut that
+/// short: it is often a shell, which dies at once while its child does the cleanup.
+fn shut_down(supervisor: &mut Supervisor, deadline: &mut ReceivedDeadline) {
+    // Later renewals do not count, or a child that ignores SIGTERM would keep the claim for ever.
+    let limit = deadline.kill_at;
+    if supervisor.has_children() && now() < limit {
+        supervisor.terminate_all();
+    }
+    while supervisor.has_children() && now() < limit.min(deadline.kill_at) {
+        supervisor.wait(POLL);
+        deadline.receive();
+    }
 }
 
 /// The watchdog's end of the pipe.
 struct ReceivedDeadline {
     pipe: File,
     kill_at: Duration,
+    is_held: bool,
 }
 
 impl ReceivedDeadline {
     fn may_run(&mut self) -> bool {
-        loop {
-            let mut message = [0; 9];
-            match self.pipe.read_exact(&mut message) {
-                Ok(()) => {}
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    return now() < self.kill_at;
-                }
-                // The holder was killed, so the command is, too.
-                Err(_) => message = [0; 9],
+        self.receive();
+        self.is_held && now() < self.kill_at
+    }
+
+    fn receive(&mut self) {
+        let mut message = [0; 9];
+        let error = loop {
+            if let Err(error) = self.pipe.read_exact(&mut message) {
+                break error;
             }
             let [time @ .., is_held] = message;
             self.kill_at = Duration::from_millis(u64::from_ne_bytes(time));
-            if is_held == 0 {
-                return false;
-            }
+            self.is_held = is_held == 1;
+        };
+        // The holder was killed, so the command is, too.
+        if error.kind() != io::ErrorKind::WouldBlock {
+            self.kill_at = Duration::ZERO;
+            self.is_held = false;
         }
     }
 }

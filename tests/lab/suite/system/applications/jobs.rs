@@ -1,12 +1,16 @@
 //! The commands that `corosyncctl lock`, `elect` and `register` run.
 
-use lab::{Cluster, Spec, sandbox, system_tests};
+use std::fs;
+
+use lab::{Cluster, Ended, HANG, Spec, sandbox, system_tests};
+use rustix::process::Signal;
 
 use super::sessions::shell;
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     system_tests![
         [] durations_take_units,
+        [] the_child_of_a_command_gets_the_rest_of_the_session_to_shut_down,
     ]
 }
 
@@ -33,4 +37,26 @@ fn durations_take_units() {
         help.contains("no limit") && !help.contains("busy daemon"),
         "{help}"
     );
+}
+
+fn the_child_of_a_command_gets_the_rest_of_the_session_to_shut_down() {
+    let mut cluster = one_node();
+    let worker =
+        "trap 'sleep 1 && echo saved; exit' TERM; echo working; while :; do sleep 0.1; done";
+    fs::write(sandbox::root().join("worker"), worker).expect("write a file");
+    let start = |cluster: &Cluster| {
+        let script = "exec corosyncctl lock --session-timeout 60 job -- sh -c 'sh worker; true'";
+        let mut job = shell(cluster, 1, script);
+        job.wait_line("working");
+        job
+    };
+    let mut job = start(&cluster);
+    job.process().signal(Signal::TERM);
+    job.wait_line("saved");
+    assert_eq!(job.process().wait(HANG), Some(Ended::Exit(128 + 15)));
+
+    let mut job = start(&cluster);
+    cluster.node_mut(1).terminate();
+    job.wait_line("saved");
+    assert_eq!(job.process().wait(HANG), Some(Ended::Exit(75)));
 }
