@@ -9,6 +9,7 @@ use std::process::ExitCode;
 use lab::runner::{self, Plan};
 
 mod interop;
+mod lock_examples;
 mod production;
 mod proxmox;
 mod system;

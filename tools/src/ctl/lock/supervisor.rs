@@ -18,22 +18,30 @@ use rustix::{
 };
 use signal_hook::{
     consts::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2},
-    iterator::Signals,
+    iterator::{SignalsInfo, exfiltrator::WithRawSiginfo},
 };
 
 use crate::Failure;
 
 /// The owner of all descendants of this process. Orphans among them become its children.
 pub(super) struct Supervisor {
-    signals: Receiver<i32>,
+    signals: Receiver<CaughtSignal>,
     /// Children from before `exec`, such as a shell's process substitutions.
     inherited: Vec<Pid>,
     child: Option<Pid>,
     /// The child's process group, which can outlast it.
     group: Option<Pid>,
+    /// The group has other processes than descendants, too.
+    is_group_shared: bool,
     has_children: bool,
     /// The last signal that has asked this process to end.
     ending: Option<Signal>,
+}
+
+struct CaughtSignal {
+    number: i32,
+    /// The terminal sends Ctrl-C to the command itself, which must not get it twice.
+    has_reached_command: bool,
 }
 
 /// A process as `/proc` shows it.
@@ -42,6 +50,7 @@ struct ProcessStat {
     parent: Option<Pid>,
     /// `None` if it was made outside of this PID namespace.
     group: Option<Pid>,
+    has_terminal: bool,
 }
 
 /// What has happened to the child.
@@ -67,43 +76,53 @@ impl Supervisor {
         let passed = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2]
             .into_iter()
             .filter(|n| (ignored >> (n - 1)) & 1 == 0);
-        let mut source = Signals::new(passed.chain([SIGCHLD]))?;
+        let mut source = SignalsInfo::<WithRawSiginfo>::new(passed.chain([SIGCHLD]))?;
         let (sender, signals) = mpsc::channel();
-        thread::spawn(move || source.forever().try_for_each(|signal| sender.send(signal)));
+        let shares_terminal = terminal_group(process::getpid()).is_some();
+        thread::spawn(move || {
+            source.forever().try_for_each(|info| {
+                let is_typed = info.si_code == nix::libc::SI_KERNEL
+                    && matches!(info.si_signo, SIGINT | SIGQUIT);
+                sender.send(CaughtSignal {
+                    number: info.si_signo,
+                    has_reached_command: is_typed && shares_terminal,
+                })
+            })
+        });
         let inherited = children()?.remove(&process::getpid()).unwrap_or_default();
         Ok(Self {
             signals,
             inherited: inherited.iter().map(|child| child.pid).collect(),
             child: None,
             group: None,
+            is_group_shared: false,
             has_children: false,
             ending: None,
         })
     }
 
-    /// Starts the child in a process group of its own.
-    pub(super) fn spawn(&mut self, command: &mut Command) -> io::Result<()> {
-        self.child = Some(Pid::from_child(&command.process_group(0).spawn()?));
-        self.group = self.child;
+    /// Starts the child in this process group, or else in one of its own.
+    pub(super) fn spawn(&mut self, command: &mut Command, group: Option<Pid>) -> io::Result<()> {
+        command.process_group(Pid::as_raw(group));
+        self.child = Some(Pid::from_child(&command.spawn()?));
+        self.group = group.or(self.child);
+        self.is_group_shared = group.is_some();
         self.has_children = true;
         Ok(())
     }
 
     /// Waits for at most `time`, and passes signals on to the child's group.
     pub(super) fn wait(&mut self, time: Duration) -> Option<Change> {
-        match self
-            .signals
-            .recv_timeout(time)
-            .ok()
-            .and_then(Signal::from_named_raw)
+        if let Ok(caught) = self.signals.recv_timeout(time)
+            && let Some(signal) = Signal::from_named_raw(caught.number)
+            && signal != Signal::CHILD
         {
-            Some(Signal::CHILD) | None => {}
-            // A stopped process would not handle it.
-            Some(signal) => {
-                if !matches!(signal, Signal::USR1 | Signal::USR2) {
-                    self.ending = Some(signal);
-                }
+            if !matches!(signal, Signal::USR1 | Signal::USR2) {
+                self.ending = Some(signal);
+            }
+            if !caught.has_reached_command {
                 self.signal_group(signal);
+                // A stopped process would not handle it.
                 self.signal_group(Signal::CONT);
             }
         }
@@ -128,8 +147,17 @@ impl Supervisor {
         self.has_children
     }
 
+    /// Sends a signal to the descendants in the child's group.
     pub(super) fn signal_group(&self, signal: Signal) {
-        if let Some(group) = self.group {
+        if self.is_group_shared {
+            // The child need not wait for the scan.
+            let _ = self.child.map(|child| process::kill_process(child, signal));
+            for found in self.descendants().into_iter().flatten() {
+                if found.group == self.group && Some(found.pid) != self.child {
+                    let _ = process::kill_process(found.pid, signal);
+                }
+            }
+        } else if let Some(group) = self.group {
             let _ = process::kill_process_group(group, signal);
         }
     }
@@ -209,8 +237,14 @@ impl ProcessStat {
             pid,
             parent: parse_pid(field(1)?),
             group: parse_pid(field(2)?),
+            has_terminal: field(4)? != "0",
         })
     }
+}
+
+/// The process group of a process that has a controlling terminal.
+pub(super) fn terminal_group(pid: Pid) -> Option<Pid> {
+    ProcessStat::read(pid).filter(|it| it.has_terminal)?.group
 }
 
 /// The children of each process, including those that have ended and are not reaped.

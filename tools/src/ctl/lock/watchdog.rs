@@ -21,7 +21,7 @@ use rustix::{
     process::{Signal, getppid, set_parent_process_death_signal},
 };
 
-use super::supervisor::{Change, POLL, Supervisor, failed, now};
+use super::supervisor::{Change, POLL, Supervisor, failed, now, terminal_group};
 use crate::Failure;
 
 /// The exit status after a loss: `EX_TEMPFAIL` of sysexits.h.
@@ -62,7 +62,7 @@ impl Deadlines {
         if guard.token() != 0 {
             watchdog.env("COROSYNC_LOCK_TOKEN", guard.token().to_string());
         }
-        supervisor.spawn(&mut watchdog)?;
+        supervisor.spawn(&mut watchdog, None)?;
         Ok(deadlines)
     }
 
@@ -98,11 +98,16 @@ fn watch(pipe: i32, command: &[OsString]) -> io::Result<u8> {
         kill_at: Duration::ZERO,
         is_held: false,
     };
+    // Only the shell's job may read from the terminal, so the command joins the holder in that.
+    let group = getppid().and_then(terminal_group);
     let mut supervisor = Supervisor::new()?;
     if !deadline.may_run() {
         return Ok(LOST);
     }
-    supervisor.spawn(this_program(command).env(PARENT, std::process::id().to_string()))?;
+    supervisor.spawn(
+        this_program(command).env(PARENT, std::process::id().to_string()),
+        group,
+    )?;
     let mut code = None;
     while code.is_none() && deadline.may_run() {
         if let Some(Change::Ended(ended)) = supervisor.wait(POLL) {

@@ -6,11 +6,13 @@ use lab::{Cluster, Ended, HANG, Spec, sandbox, system_tests};
 use rustix::process::Signal;
 
 use super::sessions::shell;
+use crate::lock_examples::example;
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     system_tests![
         [] durations_take_units,
         [] the_child_of_a_command_gets_the_rest_of_the_session_to_shut_down,
+        [] a_command_can_use_the_terminal,
     ]
 }
 
@@ -59,4 +61,28 @@ fn the_child_of_a_command_gets_the_rest_of_the_session_to_shut_down() {
     cluster.node_mut(1).terminate();
     job.wait_line("saved");
     assert_eq!(job.process().wait(HANG), Some(Ended::Exit(75)));
+}
+
+fn a_command_can_use_the_terminal() {
+    let cluster = one_node();
+    let mut terminal = shell(
+        &cluster,
+        1,
+        "PS1= TERM=dumb exec script -qc 'bash --norc --noediting' /dev/null",
+    );
+    terminal.say(example("terminal"));
+    terminal.wait_line("Which version?");
+    terminal.say("2");
+    terminal.wait_line("upgrading to 2");
+
+    let mut type_until = |keys: &str, text: &str| {
+        terminal.say(keys);
+        terminal.wait(text, |line| line.contains(text).then_some(()));
+    };
+    let job = "corosyncctl lock --session-timeout 1m job -- sed -u s/^/got:/";
+    type_until(&format!("{job}\none"), "got:one");
+    let [ctrl_c, ctrl_z] = ["\x03", "\x1a"];
+    type_until(ctrl_z, "Stopped");
+    type_until("fg; echo status $?\ntwo", "got:two");
+    type_until(ctrl_c, "status 130");
 }

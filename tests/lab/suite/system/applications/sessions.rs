@@ -128,18 +128,8 @@ fn the_examples_elect_a_leader_and_share_a_registry() {
 }
 
 fn the_shell_examples_of_the_documentation_work() {
-    let pages = [
-        include_str!("../../../../../docs/guide/locks.md"),
-        include_str!("../../../../../docs/reference/sessions.md"),
-    ]
-    .concat();
     let cluster = cluster();
-    let start = |node, name: &str| {
-        let (_, rest) = pages
-            .split_once(&format!("<!-- example: {name} -->\n```sh\n"))
-            .expect("an example");
-        shell(&cluster, node, rest.split("```").next().expect("a script"))
-    };
+    let start = |node, name| shell(&cluster, node, crate::lock_examples::example(name));
     let mut leader = start(1, "leader");
     leader_token(&mut leader);
     start(2, "who leads").wait_line("10.0.0.1:80");
