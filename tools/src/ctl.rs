@@ -124,7 +124,7 @@ enum Command {
     Elect(Lock),
     /// Run a command while it is in the service registry.
     ///
-    /// If the entry is lost, the command is killed, and the exit status is 75.
+    /// The command keeps running while the daemon restarts, and is then registered again.
     Register(GuardedJob),
     /// Print the value of an election's leader.
     ///

@@ -3,12 +3,9 @@ import sys
 from corosync import Entry, Session, Unknown
 
 session = Session()
-while True:
-    with Entry("web", sys.argv[1], session=session) as own:
-        for entries in session.watch_entries("web"):
-            if isinstance(entries, Unknown):
-                print("unknown:", entries.reason)
-            else:
-                print("servers:", *(entry.value for entry in entries))
-            if not own.is_held():
-                break
+with Entry("web", sys.argv[1], session=session):
+    for entries in session.watch_entries("web"):
+        if isinstance(entries, Unknown):
+            print("unknown:", entries.reason)
+        else:
+            print("servers:", *(entry.value for entry in entries))

@@ -7,7 +7,10 @@ use std::{
 
 use corosync_client::session::{self, Claim, ClaimKind, SessionError, SessionOptions, Watched};
 use pyo3::{IntoPyObjectExt as _, prelude::*};
-use tokio::{sync::OwnedMutexGuard, time::timeout};
+use tokio::{
+    sync::{OwnedMutexGuard, watch},
+    time::timeout,
+};
 
 use crate::{
     call::Call,
@@ -52,8 +55,20 @@ impl Session {
                 return Ok(Acquisition::Locked(None));
             };
             let wait = wait.map(|wait| wait.saturating_sub(start.elapsed()));
-            match session.claim(kind, &name, &value, wait).await {
-                Ok(guard) => Ok(Acquisition::Held(HeldClaim { guard, _turn: turn })),
+            let holding = if kind == ClaimKind::Entry {
+                let entry = session.register_within(&name, &value, wait).await;
+                entry.map(|entry| Holding::Entry(entry, watch::Sender::new(())))
+            } else {
+                session
+                    .claim(kind, &name, &value, wait)
+                    .await
+                    .map(Holding::Exclusive)
+            };
+            match holding {
+                Ok(holding) => Ok(Acquisition::Held(HeldClaim {
+                    holding,
+                    _turn: turn,
+                })),
                 Err(SessionError::Locked { holder, .. }) => Ok(Acquisition::Locked(Some(*holder))),
                 Err(error) => Err(error.into()),
             }
@@ -106,8 +121,14 @@ enum Acquisition {
 }
 
 struct HeldClaim {
-    guard: session::Guard,
+    holding: Holding,
     _turn: OwnedMutexGuard<()>,
+}
+
+enum Holding {
+    Exclusive(session::Guard),
+    /// Only its release ends an entry. That drops the sender, which wakes those who wait for it.
+    Entry(session::Entry, watch::Sender<()>),
 }
 
 /// `None` after the release.
@@ -117,21 +138,39 @@ pub(crate) struct Guard(Mutex<Option<HeldClaim>>);
 #[pymethods]
 impl Guard {
     fn token(&self) -> u64 {
-        lock(&self.0).as_ref().map_or(0, |held| held.guard.token())
+        match lock(&self.0).as_ref().map(|held| &held.holding) {
+            Some(Holding::Exclusive(guard)) => guard.token(),
+            Some(Holding::Entry(..)) | None => 0,
+        }
     }
 
     fn is_held(&self) -> bool {
-        lock(&self.0)
-            .as_ref()
-            .is_some_and(|held| held.guard.is_held())
+        match lock(&self.0).as_ref().map(|held| &held.holding) {
+            Some(Holding::Exclusive(guard)) => guard.is_held(),
+            Some(Holding::Entry(entry, _)) => entry.is_registered(),
+            None => false,
+        }
     }
 
     fn lost(&self) -> Call {
-        finish(lock(&self.0).as_ref().map(|held| held.guard.lost()))
+        match lock(&self.0).as_ref().map(|held| &held.holding) {
+            Some(Holding::Exclusive(guard)) => finish(Some(guard.lost())),
+            Some(Holding::Entry(_, released)) => {
+                let mut released = released.subscribe();
+                Call::new(async move {
+                    let _ = released.changed().await;
+                    Ok(())
+                })
+            }
+            None => finish(None),
+        }
     }
 
     fn release(&self) -> Call {
-        finish(lock(&self.0).take().map(|held| held.guard.release()))
+        finish(lock(&self.0).take().map(|held| match held.holding {
+            Holding::Exclusive(guard) => guard.release(),
+            Holding::Entry(entry, _) => entry.release(),
+        }))
     }
 }
 

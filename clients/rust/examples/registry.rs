@@ -5,7 +5,7 @@ use corosync_client::session::{Session, Watched};
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let address = std::env::args().nth(1).ok_or("usage: registry ADDRESS")?;
     let session = Session::new()?;
-    let mut own = session.register("web", &address).wait()?;
+    let _own = session.register("web", &address).wait()?;
     for entries in session.watch_entries("web") {
         match entries? {
             Watched::Known(entries) => {
@@ -13,9 +13,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
                 println!("servers: {}", addresses.join(" "));
             }
             Watched::Unknown(reason) => println!("unknown: {reason}"),
-        }
-        if !own.is_held() {
-            own = session.register("web", &address).wait()?;
         }
     }
     Ok(())

@@ -9,11 +9,13 @@
 //! # }
 //! ```
 //!
-//! Nothing outlives its [`Guard`], or its process. Names belong to the user that runs the program:
+//! Nothing outlives its [`Guard`] or [`Entry`], or its process.
+//! Names belong to the user that runs the program:
 //! the lock `backup` of root is another one than that of `www-data`.
 
 mod call;
 mod connection;
+mod entry;
 mod error;
 mod guard;
 mod http;
@@ -39,6 +41,7 @@ use self::{
 };
 pub use self::{
     call::Call,
+    entry::Entry,
     error::SessionError,
     guard::Guard,
     watch::{Watch, Watched},
@@ -47,7 +50,7 @@ pub use self::{
 /// A client's session with the local daemon. Clones share it, also between threads.
 ///
 /// It connects when it is first used, and a thread of its own renews it. If the daemon restarts,
-/// guards are lost, while calls that wait and watches go on with the new daemon.
+/// guards are lost, while entries, watches and calls that wait go on with the new daemon.
 #[derive(Clone, Debug)]
 pub struct Session {
     background: Background,
@@ -139,11 +142,27 @@ impl Session {
     }
 
     /// Adds an entry to the registry. Several entries may have one name. It needs no quorum.
-    pub fn register(&self, name: &str, value: &str) -> Call<Guard> {
-        self.claim(ClaimKind::Entry, name, value, None)
+    pub fn register(&self, name: &str, value: &str) -> Call<Entry> {
+        self.register_within(name, value, None)
     }
 
-    /// The general form of the calls above. A name has 1 to 255 bytes without control characters,
+    /// The same with a time limit for the first registration, as for [`Self::claim`].
+    pub fn register_within(&self, name: &str, value: &str, wait: Option<Duration>) -> Call<Entry> {
+        let first = self.claim(ClaimKind::Entry, name, value, wait);
+        let request = ClaimRequest {
+            kind: ClaimKind::Entry,
+            name: name.to_owned(),
+            value: value.to_owned(),
+            ..ClaimRequest::default()
+        };
+        let session = self.clone();
+        self.background
+            .spawn(async move { Ok(Entry::new(session, request, first.await?)) })
+    }
+
+    /// Makes one claim of any kind. Unlike [`Self::register`], it does not repeat a lost entry.
+    ///
+    /// A name has 1 to 255 bytes without control characters,
     /// and a value up to 1,024. Without `wait`, there is no time limit. With zero, the call waits
     /// only for the ring, at most for the session's timeout.
     ///

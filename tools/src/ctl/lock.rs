@@ -6,13 +6,14 @@
 //!
 //! The holder is the shell's job, which Ctrl-Z can stop. So a second process ends the command at the
 //! deadline. If one of the two dies, the other kills all descendants. Both have the session's socket
-//! open, so the daemon frees the claim only after that.
+//! open, so the daemon frees a lock only after that.
 
 mod supervisor;
 pub(super) mod watchdog;
 
 use std::{
     ffi::OsString,
+    io,
     sync::mpsc::{self, RecvTimeoutError},
     thread,
     time::Duration,
@@ -26,7 +27,7 @@ use rustix::process::Signal;
 
 use self::{
     supervisor::{Change, POLL, Supervisor, failed, now},
-    watchdog::{Deadlines, LOST},
+    watchdog::{Deadlines, LOST, Permit},
 };
 use super::Exit;
 use crate::{
@@ -95,28 +96,54 @@ pub(super) fn run(lock: &Lock, kind: ClaimKind, daemon: &Daemon) -> Result<Exit,
 
 /// Runs a command while it is registered.
 pub(super) fn register(job: &GuardedJob, daemon: &Daemon) -> Result<Exit, Failure> {
-    let guard = job.acquire(ClaimKind::Entry, job.timeout, daemon)?;
-    job.supervise(ClaimKind::Entry, guard, Duration::ZERO)
+    let entry = job
+        .session(daemon)?
+        .register_within(&job.name, job.value(), job.timeout)
+        .wait()
+        .map_err(failure)?;
+    let permit = Permit::Unlimited {
+        shutdown_time: job.session_timeout,
+    };
+    let mut supervisor = Supervisor::new().map_err(failed)?;
+    let mut told = None;
+    let code = job.execute(&mut supervisor, permit, || {
+        let problem = entry.check().err().map(|error| error.to_string());
+        if problem != told {
+            let name = &job.name;
+            say(&match &problem {
+                Some(reason) => {
+                    format!("corosyncctl: waiting to register {name:?} again: {reason}")
+                }
+                None => format!("corosyncctl: {name:?} is registered again"),
+            });
+            told = problem;
+        }
+    })?;
+    drop(entry.release().wait());
+    exit_with(code)
 }
 
 impl GuardedJob {
+    fn session(&self, daemon: &Daemon) -> io::Result<Session> {
+        Session::with(SessionOptions {
+            timeout: self.session_timeout,
+            owner: self.owner.clone(),
+            instance: daemon.instance().map(str::to_owned),
+        })
+    }
+
+    fn value(&self) -> &str {
+        self.value.as_deref().unwrap_or_default()
+    }
+
     fn acquire(
         &self,
         kind: ClaimKind,
         wait: Option<Duration>,
         daemon: &Daemon,
     ) -> Result<Guard, Failure> {
-        let session = Session::with(SessionOptions {
-            timeout: self.session_timeout,
-            owner: self.owner.clone(),
-            instance: daemon.instance().map(str::to_owned),
-        })?;
-        let call = session.claim(
-            kind,
-            &self.name,
-            self.value.as_deref().unwrap_or_default(),
-            wait,
-        );
+        let session = self.session(daemon)?;
+        let call = session.claim(kind, &self.name, self.value(), wait);
         let query = ClaimQuery {
             kind: Some(kind),
             name: Some(self.name.clone()),
@@ -141,17 +168,7 @@ impl GuardedJob {
     fn supervise(&self, kind: ClaimKind, guard: Guard, hold: Duration) -> Result<Exit, Failure> {
         let keep_until = now() + hold;
         let mut supervisor = Supervisor::new().map_err(failed)?;
-        let mut deadlines =
-            Deadlines::start(&mut supervisor, &guard, &self.command).map_err(failed)?;
-        let code = loop {
-            match supervisor.wait(POLL) {
-                Some(Change::Ended(code)) => break code,
-                Some(Change::Stopped) => supervisor.signal_group(Signal::CONT),
-                None => {}
-            }
-            deadlines.update(&guard);
-        };
-        supervisor.kill_all();
+        let code = self.execute(&mut supervisor, Permit::Exclusive(&guard), || {})?;
         if let Err(reason) = guard.check()
             && code == LOST
         {
@@ -174,10 +191,35 @@ impl GuardedJob {
         }
         // Otherwise the next command of a script could still find it taken.
         drop(guard.release().wait());
-        match code {
-            0 => Ok(Exit::Done),
-            code => Err(Failure::with_code("", code)),
-        }
+        exit_with(code)
+    }
+
+    /// Runs the command until all its processes have ended. Returns the watchdog's exit status.
+    fn execute(
+        &self,
+        supervisor: &mut Supervisor,
+        permit: Permit<'_>,
+        mut on_poll: impl FnMut(),
+    ) -> Result<u8, Failure> {
+        let mut deadlines = Deadlines::start(supervisor, permit, &self.command).map_err(failed)?;
+        let code = loop {
+            match supervisor.wait(POLL) {
+                Some(Change::Ended(code)) => break code,
+                Some(Change::Stopped) => supervisor.signal_group(Signal::CONT),
+                None => {}
+            }
+            deadlines.update(permit);
+            on_poll();
+        };
+        supervisor.kill_all();
+        Ok(code)
+    }
+}
+
+fn exit_with(code: u8) -> Result<Exit, Failure> {
+    match code {
+        0 => Ok(Exit::Done),
+        code => Err(Failure::with_code("", code)),
     }
 }
 

@@ -44,6 +44,10 @@ const BACK_MAX: Duration = Duration::from_secs(60);
 /// How long a node may take to report that it can restart.
 const REPORT_MAX: Duration = Duration::from_secs(5);
 
+/// How long to wait for a node's registry entries, so that the servers of two nodes are not missing
+/// at once. It is no error if they stay away: their programs may have ended.
+const ENTRIES_MAX: Duration = Duration::from_secs(5);
+
 /// How often to ask the members.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -282,6 +286,7 @@ fn wait(daemon: &Daemon, target: &Target, rest: &[u32], as_json: bool) -> Result
     let is_under_pacemaker = target.before.is_shutdown_tracked;
     let limit = BACK_MAX + command::stall_max(&target.local);
     let mut lack = not_rejoined(label);
+    let mut entries_until = None;
     let mut told = String::new();
     let mut tell = |progress: String| -> io::Result<()> {
         if !as_json && progress != told {
@@ -341,7 +346,13 @@ fn wait(daemon: &Daemon, target: &Target, rest: &[u32], as_json: bool) -> Result
                     "has rejoined, and waits for its clients in {groups}"
                 ))?;
             } else {
-                return Ok(printable(&state.version));
+                let until = *entries_until.get_or_insert_with(|| Instant::now() + ENTRIES_MAX);
+                if state.sessions.entries >= target.before.sessions.entries
+                    || Instant::now() >= until
+                {
+                    return Ok(printable(&state.version));
+                }
+                start = Instant::now();
             }
         }
     }

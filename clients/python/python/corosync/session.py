@@ -6,8 +6,8 @@
 Nothing outlives its process. Names belong to the user that runs the program: the lock "backup" of root is another one
 than that of www-data. A name has 1 to 255 bytes of UTF-8 without control characters, and a value up to 1,024.
 
-A claim is lost if the daemon ends, or if the process is frozen for the timeout of its `Session`. A lock or a leadership is
-also lost if the node has no quorum for so long. No exception interrupts the block then: ask `is_held`, or wait for `lost`.
+A lock or a leadership is lost if the daemon ends, or if the process is frozen or the node has no quorum for the timeout
+of its `Session`. No exception interrupts the block then: ask `is_held`, or wait for `lost`.
 """
 
 from __future__ import annotations
@@ -210,6 +210,10 @@ class Election(Lock):
 
 
 class Entry(Lock):
-    """An entry of the registry for the time of a ``with`` or ``async with`` block. Several may have one name."""
+    """An entry of the registry for the time of a ``with`` or ``async with`` block. Several may have one name.
+
+    It registers again by itself, for example after a restart of the daemon. `is_held` is false meanwhile, and `lost`
+    completes only with the release.
+    """
 
     _kind = "entry"

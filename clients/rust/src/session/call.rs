@@ -56,7 +56,7 @@ impl Background {
         };
         Call {
             task,
-            _background: self.clone(),
+            background: self.clone(),
         }
     }
 }
@@ -68,7 +68,7 @@ impl Background {
 pub struct Call<T> {
     /// `None` after a fork.
     task: Option<JoinHandle<Result<T, SessionError>>>,
-    _background: Background,
+    background: Background,
 }
 
 impl<T> Call<T> {
@@ -96,6 +96,9 @@ impl<T> Future for Call<T> {
 
 impl<T> Drop for Call<T> {
     fn drop(&mut self) {
+        if self.background.is_forked() {
+            return;
+        }
         if let Some(task) = &self.task {
             task.abort();
         }

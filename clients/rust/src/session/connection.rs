@@ -129,15 +129,9 @@ impl Connection {
     }
 
     fn renew(&self) {
-        let sent = now();
         self.send(SessionRequest::Renew {
-            stamp: milliseconds(sent),
+            stamp: milliseconds(now()),
         });
-        for status in self.state().claims.values() {
-            if matches!(status.borrow().phase, ClaimPhase::Registered) {
-                status.send_modify(|status| status.deadline = sent + self.validity);
-            }
-        }
     }
 
     fn on_event(&self, event: SessionEvent) {
@@ -146,10 +140,7 @@ impl Connection {
                 if let Some(status) = self.state().claims.get(&id) {
                     status.send_modify(|status| match token {
                         Some(token) => status.phase = ClaimPhase::Held { token },
-                        None => {
-                            status.phase = ClaimPhase::Registered;
-                            status.deadline = now() + self.validity;
-                        }
+                        None => status.phase = ClaimPhase::Registered,
                     });
                 }
             }

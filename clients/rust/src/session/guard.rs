@@ -15,7 +15,7 @@ use super::{
     error::SessionError,
 };
 
-/// A lock, a leadership or a registry entry. Dropping the guard releases it.
+/// A lock or a leadership. Dropping the guard releases it.
 ///
 /// It is lost if the daemon ends, or if this process is frozen for the session's timeout. A lock or
 /// a leadership is also lost if the node has no quorum for so long. The guard shows that early
@@ -83,7 +83,6 @@ impl Guard {
     }
 
     /// No other holder of this lock or leadership begins within this time, unless it is released.
-    /// An entry stays so long if this process is frozen now.
     pub fn time_left(&self) -> Duration {
         self.status.borrow().deadline.saturating_sub(now())
     }

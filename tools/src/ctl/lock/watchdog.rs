@@ -6,7 +6,7 @@ use std::{
     fs::File,
     io::{self, PipeWriter, Read as _, Write as _},
     os::{
-        fd::AsRawFd as _,
+        fd::AsRawFd,
         unix::{fs::OpenOptionsExt as _, process::CommandExt as _},
     },
     process::Command,
@@ -22,12 +22,13 @@ use rustix::{
 };
 
 use super::supervisor::{Change, POLL, Supervisor, failed, now, terminal_group};
-use crate::Failure;
+use crate::{Failure, join};
 
 /// The exit status after a loss: `EX_TEMPFAIL` of sysexits.h.
 pub(super) const LOST: u8 = 75;
 
-/// Tells this program that it is the watchdog, with the descriptors of the pipe and of the socket.
+/// Tells this program that it is the watchdog, with the descriptors of the pipe and of a lock's
+/// socket.
 const WATCHDOG: &str = "COROSYNC_LOCK_WATCHDOG";
 
 /// Tells it that it becomes the command, with the process id of the watchdog.
@@ -36,41 +37,63 @@ const PARENT: &str = "COROSYNC_LOCK_PARENT";
 /// SIGKILL comes so long before the deadline.
 const KILL_MARGIN: Duration = Duration::from_millis(80);
 
+/// What the holder tells the watchdog to do with the command.
+const STOP: u8 = 0;
+const RUN_UNTIL_DEADLINE: u8 = 1;
+const RUN: u8 = 2;
+
+/// How long a command may run.
+#[derive(Clone, Copy)]
+pub(super) enum Permit<'a> {
+    /// While this lock or leadership is held.
+    Exclusive(&'a Guard),
+    /// An entry excludes nobody, so its loss is no reason to stop.
+    Unlimited {
+        /// How long the command's children may outlast it.
+        shutdown_time: Duration,
+    },
+}
+
 /// The holder's end of the pipe. Each message is the time for SIGKILL in milliseconds of [`now`],
-/// and a byte that is 1 while the claim is held.
+/// and an order such as [`STOP`].
 pub(super) struct Deadlines(PipeWriter);
 
 impl Deadlines {
     /// Starts the watchdog, which starts the command.
     pub(super) fn start(
         supervisor: &mut Supervisor,
-        guard: &Guard,
+        permit: Permit<'_>,
         command: &[OsString],
     ) -> io::Result<Self> {
         let (reader, writer) = io::pipe()?;
         ioctl_fionbio(&writer, true)?;
         let mut deadlines = Self(writer);
-        deadlines.update(guard);
-        // Unlike the originals, these stay open across `exec`.
-        let pipe = dup(reader)?;
-        let socket = dup(guard)?;
+        deadlines.update(permit);
         let mut watchdog = this_program(command);
-        watchdog.env(
-            WATCHDOG,
-            format!("{} {}", pipe.as_raw_fd(), socket.as_raw_fd()),
-        );
-        if guard.token() != 0 {
+        // Unlike the originals, these stay open across `exec`.
+        let mut descriptors = vec![dup(reader)?];
+        if let Permit::Exclusive(guard) = permit {
+            descriptors.push(dup(guard)?);
             watchdog.env("COROSYNC_LOCK_TOKEN", guard.token().to_string());
         }
+        watchdog.env(
+            WATCHDOG,
+            join(descriptors.iter().map(AsRawFd::as_raw_fd), " "),
+        );
         supervisor.spawn(&mut watchdog, None)?;
         Ok(deadlines)
     }
 
-    pub(super) fn update(&mut self, guard: &Guard) {
+    pub(super) fn update(&mut self, permit: Permit<'_>) {
         // The clock is read first: a stop between the two must not move the deadline.
-        let deadline = now() + guard.time_left();
-        let kill_at = milliseconds(deadline.saturating_sub(KILL_MARGIN));
-        let message = [&kill_at.to_ne_bytes()[..], &[guard.is_held().into()]].concat();
+        let start = now();
+        let (time_left, order) = match permit {
+            Permit::Exclusive(guard) if guard.is_held() => (guard.time_left(), RUN_UNTIL_DEADLINE),
+            Permit::Exclusive(guard) => (guard.time_left(), STOP),
+            Permit::Unlimited { shutdown_time } => (shutdown_time, RUN),
+        };
+        let kill_at = milliseconds((start + time_left).saturating_sub(KILL_MARGIN));
+        let message = [&kill_at.to_ne_bytes()[..], &[order]].concat();
         // This fails only if the watchdog has ended, or reads no more because it is killing.
         drop(self.0.write_all(&message));
     }
@@ -80,8 +103,8 @@ impl Deadlines {
 pub(in crate::ctl) fn run_if_asked() -> Option<Result<u8, Failure>> {
     let descriptors = env::var(WATCHDOG).ok()?;
     let command: Vec<OsString> = env::args_os().skip(1).collect();
-    let (pipe, socket) = descriptors.split_once(' ')?;
-    let descriptors = [pipe.parse().ok()?, socket.parse().ok()?];
+    let descriptors = descriptors.split(' ').map(|number| number.parse().ok());
+    let descriptors: Vec<i32> = descriptors.collect::<Option<_>>()?;
     Some(match env::var(PARENT) {
         Ok(parent) => Err(become_command(&parent, descriptors, command.split_first()?)),
         Err(_) => watch(descriptors[0], &command).map_err(failed),
@@ -96,7 +119,7 @@ fn watch(pipe: i32, command: &[OsString]) -> io::Result<u8> {
     let mut deadline = ReceivedDeadline {
         pipe: options.open(format!("/proc/self/fd/{pipe}"))?,
         kill_at: Duration::ZERO,
-        is_held: false,
+        order: STOP,
     };
     // Only the shell's job may read from the terminal, so the command joins the holder in that.
     let group = getppid().and_then(terminal_group);
@@ -137,13 +160,13 @@ fn shut_down(supervisor: &mut Supervisor, deadline: &mut ReceivedDeadline) {
 struct ReceivedDeadline {
     pipe: File,
     kill_at: Duration,
-    is_held: bool,
+    order: u8,
 }
 
 impl ReceivedDeadline {
     fn may_run(&mut self) -> bool {
         self.receive();
-        self.is_held && now() < self.kill_at
+        self.order == RUN || (self.order == RUN_UNTIL_DEADLINE && now() < self.kill_at)
     }
 
     fn receive(&mut self) {
@@ -152,14 +175,14 @@ impl ReceivedDeadline {
             if let Err(error) = self.pipe.read_exact(&mut message) {
                 break error;
             }
-            let [time @ .., is_held] = message;
+            let [time @ .., order] = message;
             self.kill_at = Duration::from_millis(u64::from_ne_bytes(time));
-            self.is_held = is_held == 1;
+            self.order = order;
         };
         // The holder was killed, so the command is, too.
         if error.kind() != io::ErrorKind::WouldBlock {
             self.kill_at = Duration::ZERO;
-            self.is_held = false;
+            self.order = STOP;
         }
     }
 }
@@ -167,7 +190,7 @@ impl ReceivedDeadline {
 /// Returns only if the command cannot be run.
 fn become_command(
     parent: &str,
-    descriptors: [i32; 2],
+    descriptors: Vec<i32>,
     (program, arguments): (&OsString, &[OsString]),
 ) -> Failure {
     // A kill by name hits both the holder and the watchdog.

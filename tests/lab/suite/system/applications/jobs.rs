@@ -13,6 +13,8 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [] durations_take_units,
         [] the_child_of_a_command_gets_the_rest_of_the_session_to_shut_down,
         [] a_command_can_use_the_terminal,
+        [] a_server_outlasts_its_entry_and_is_registered_again,
+        [sandbox::Need::PythonPackage] a_python_server_is_registered_again,
     ]
 }
 
@@ -85,4 +87,51 @@ fn a_command_can_use_the_terminal() {
     type_until(ctrl_z, "Stopped");
     type_until("fg; echo status $?\ntwo", "got:two");
     type_until(ctrl_c, "status 130");
+}
+
+fn a_server_outlasts_its_entry_and_is_registered_again() {
+    let mut cluster = one_node();
+    let mut server = shell(
+        &cluster,
+        1,
+        "exec corosyncctl register --session-timeout 2 web here -- cat",
+    );
+    let mut watch = shell(&cluster, 1, "corosyncctl claims --json --watch web");
+    let mut wait_for = |text| watch.wait(text, |line| line.contains(text).then_some(()));
+    let check = |server: &mut lab::Program| {
+        server.say("alive");
+        server.wait_line("alive");
+    };
+    check(&mut server);
+    wait_for("\"here\"");
+
+    server.process().signal(Signal::STOP);
+    wait_for("[]");
+    server.process().signal(Signal::CONT);
+    check(&mut server);
+    wait_for("\"here\"");
+
+    cluster.node_mut(1).kill();
+    wait_for("error");
+    cluster.start_node(1);
+    wait_for("\"here\"");
+    check(&mut server);
+
+    server.process().signal(Signal::KILL);
+    wait_for("[]");
+}
+
+fn a_python_server_is_registered_again() {
+    let mut cluster = one_node();
+    let python = sandbox::python().expect("the test needs the package");
+    let file = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../clients/python/examples/registry.py"
+    );
+    let mut server = lab::Program::start(cluster.command(1, python).args(["-u", file, "here"]));
+    server.wait_line("servers: here");
+    cluster.node_mut(1).kill();
+    server.wait_word("unknown:");
+    cluster.start_node(1);
+    server.wait_line("servers: here");
 }
