@@ -27,7 +27,7 @@ use rustix::process::Signal;
 
 use self::{
     supervisor::{Change, POLL, Supervisor, failed, now},
-    watchdog::{Deadlines, LOST, Permit},
+    watchdog::{Deadlines, LOST, OUTLIVED, Permit},
 };
 use super::Exit;
 use crate::{
@@ -170,13 +170,15 @@ impl GuardedJob {
         let mut supervisor = Supervisor::new().map_err(failed)?;
         let code = self.execute(&mut supervisor, Permit::Exclusive(&guard), || {})?;
         if let Err(reason) = guard.check()
-            && code == LOST
+            && matches!(code, LOST | OUTLIVED)
         {
-            let text = format!(
-                "lost the {kind} {:?}, so the command was stopped: {reason}",
-                self.name
-            );
-            return Err(Failure::with_code(text, LOST));
+            let effect = if code == LOST {
+                "so the command was stopped"
+            } else {
+                "but the command could not be killed, and may have run beside the next holder"
+            };
+            let text = format!("lost the {kind} {:?}, {effect}: {reason}", self.name);
+            return Err(Failure::with_code(text, code));
         }
         while now() < keep_until && guard.is_held() && !supervisor.was_signalled() {
             supervisor.wait(POLL);

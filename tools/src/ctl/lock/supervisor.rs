@@ -21,7 +21,7 @@ use signal_hook::{
     iterator::{SignalsInfo, exfiltrator::WithRawSiginfo},
 };
 
-use crate::Failure;
+use crate::{Failure, say};
 
 /// The owner of all descendants of this process. Orphans among them become its children.
 pub(super) struct Supervisor {
@@ -51,6 +51,7 @@ struct ProcessStat {
     /// `None` if it was made outside of this PID namespace.
     group: Option<Pid>,
     has_terminal: bool,
+    is_zombie: bool,
 }
 
 /// What has happened to the child.
@@ -59,6 +60,14 @@ pub(super) enum Change {
     Stopped,
     /// It has ended, with this status as a shell reports it.
     Ended(u8),
+}
+
+/// How the descendants have ended.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(super) enum KillOutcome {
+    Killed,
+    /// Some could not be killed, as under sudo(8), and have ended in their own time.
+    Refused,
 }
 
 impl Supervisor {
@@ -177,16 +186,32 @@ impl Supervisor {
     ///
     /// A scan can miss a process that forks meanwhile, but not its ancestor among the children:
     /// that stays until it is reaped.
-    pub(super) fn kill_all(&mut self) {
+    pub(super) fn kill_all(&mut self) -> KillOutcome {
+        let mut outcome = KillOutcome::Killed;
         // The scan takes long on a machine with many processes.
         self.signal_group(Signal::KILL);
         loop {
             let left = self.descendants();
             if left.as_ref().is_ok_and(Vec::is_empty) {
-                return;
+                return outcome;
             }
+            let mut survivors = Vec::new();
             for found in left.into_iter().flatten() {
-                let _ = process::kill_process(found.pid, Signal::KILL);
+                if process::kill_process(found.pid, Signal::KILL) == Err(Errno::PERM)
+                    && !found.is_zombie
+                {
+                    survivors.push(found.pid.as_raw_pid());
+                }
+            }
+            if !survivors.is_empty() && outcome == KillOutcome::Killed {
+                outcome = KillOutcome::Refused;
+                let text = format!(
+                    "corosyncctl: cannot kill the command's processes {survivors:?}, which belong to \
+                     another user: they keep running even if another holder begins. Run \
+                     corosyncctl as that user or as root"
+                );
+                // Standard error may block, and this thread must not.
+                thread::spawn(move || say(&text));
             }
             self.wait(POLL);
         }
@@ -238,6 +263,7 @@ impl ProcessStat {
             parent: parse_pid(field(1)?),
             group: parse_pid(field(2)?),
             has_terminal: field(4)? != "0",
+            is_zombie: field(0)? == "Z",
         })
     }
 }

@@ -21,11 +21,14 @@ use rustix::{
     process::{Signal, getppid, set_parent_process_death_signal},
 };
 
-use super::supervisor::{Change, POLL, Supervisor, failed, now, terminal_group};
+use super::supervisor::{Change, KillOutcome, POLL, Supervisor, failed, now, terminal_group};
 use crate::{Failure, join};
 
 /// The exit status after a loss: `EX_TEMPFAIL` of sysexits.h.
 pub(super) const LOST: u8 = 75;
+
+/// The same if the command could not be killed: `EX_NOPERM`.
+pub(super) const OUTLIVED: u8 = 77;
 
 /// Tells this program that it is the watchdog, with the descriptors of the pipe and of a lock's
 /// socket.
@@ -138,8 +141,10 @@ fn watch(pipe: i32, command: &[OsString]) -> io::Result<u8> {
         }
     }
     shut_down(&mut supervisor, &mut deadline);
-    supervisor.kill_all();
-    Ok(code.unwrap_or(LOST))
+    Ok(match supervisor.kill_all() {
+        KillOutcome::Killed => code.unwrap_or(LOST),
+        KillOutcome::Refused => code.unwrap_or(OUTLIVED),
+    })
 }
 
 /// Gives all processes the time that the session has left. The end of the command does not cut that
