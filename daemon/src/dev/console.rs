@@ -170,7 +170,7 @@ Connect a client to node {last}:
   COROSYNC_INSTANCE={name}{last} PROGRAM
       for the Rust and Python clients, libevs and corosyncctl
   {command} run {last} PROGRAM
-      for those, and for corosync's own C libraries such as libcpg
+      for those, for curl, and for corosync's own C libraries such as libcpg
 
 Type a command here, or run `{command} COMMAND` in another terminal:
   kill {last}, stop {last}, restart {last}, pause {last}, resume {last}, partition {last}, heal,
