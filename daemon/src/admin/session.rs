@@ -17,7 +17,7 @@ use crate::clock;
 /// Enough for the longest name and value, even if each character is escaped.
 const LINE_BYTES_MAX: usize = 16 * 1024;
 
-/// Opens a session, which lasts until the client closes its connection.
+/// Opens a session.
 pub(super) async fn open(
     main_loop: Loop,
     caller: Caller,
@@ -62,7 +62,7 @@ struct Relay {
 }
 
 impl Relay {
-    /// Returns when the client is gone, or the service has ended the session.
+    /// Returns when the client is gone or done, or the service has ended the session.
     async fn run(
         &mut self,
         respond: oneshot::Sender<Result<Lines, Error>>,
@@ -74,18 +74,29 @@ impl Relay {
             None => return,
         };
         drop(respond.send(Ok(body)));
-        loop {
+        // The requests whose last event is still to come. Without any, and without a way to send
+        // more, the session is over. curl could not end it otherwise.
+        let mut open_requests = 0_usize;
+        while open_requests > 0 || !requests.has_ended() {
             tokio::select! {
                 biased;
                 () = lines.closed() => return,
                 event = self.events.recv() => {
                     let Some(event) = event else { return };
                     drop(lines.send(json_line(&event)).await);
-                    if matches!(event, SessionEvent::Ended { .. }) {
-                        return;
+                    match event {
+                        SessionEvent::Ended { .. } => return,
+                        SessionEvent::Refused { .. }
+                        | SessionEvent::Lost { .. }
+                        | SessionEvent::Released { .. } => open_requests -= 1,
+                        _ => {}
                     }
                 }
-                input = requests.next() => self.submit(input).await,
+                input = requests.next(), if !requests.has_ended() => {
+                    let Some(input) = input else { continue };
+                    open_requests += usize::from(has_last_event(&input));
+                    self.submit(input).await;
+                }
             }
         }
     }
@@ -97,7 +108,7 @@ impl Relay {
 
 /// The lines of the request's body.
 struct Requests {
-    /// `None` after its end, which does not end the session.
+    /// `None` after its end, which ends no claim.
     body: Option<Incoming>,
     buffer: BytesMut,
 }
@@ -110,24 +121,27 @@ impl Requests {
         }
     }
 
-    /// Nothing is lost if this is cancelled.
-    async fn next(&mut self) -> SessionInput {
+    fn has_ended(&self) -> bool {
+        self.body.is_none()
+    }
+
+    /// `None` at the end. Nothing is lost if this is cancelled.
+    async fn next(&mut self) -> Option<SessionInput> {
         loop {
             if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
                 let line = self.buffer.split_to(end + 1);
                 if line.trim_ascii().is_empty() {
                     continue;
                 }
-                return input_of(&line);
+                return Some(input_of(&line));
             }
             if self.buffer.len() > LINE_BYTES_MAX {
                 self.buffer.clear();
-                return malformed(format!("it is longer than {LINE_BYTES_MAX} bytes"));
+                return Some(malformed(format!(
+                    "it is longer than {LINE_BYTES_MAX} bytes"
+                )));
             }
-            let Some(body) = &mut self.body else {
-                return std::future::pending().await;
-            };
-            match body.frame().await {
+            match self.body.as_mut()?.frame().await {
                 Some(Ok(frame)) => {
                     self.buffer
                         .extend_from_slice(frame.data_ref().unwrap_or(&Bytes::new()));
@@ -137,12 +151,20 @@ impl Requests {
                 None => {
                     self.body = None;
                     if !self.buffer.is_empty() {
-                        return input_of(&self.buffer.split());
+                        return Some(input_of(&self.buffer.split()));
                     }
                 }
             }
         }
     }
+}
+
+/// Each claim ends with exactly one of `refused`, `lost` and `released`, and an abort with `ended`.
+fn has_last_event(input: &SessionInput) -> bool {
+    matches!(
+        input,
+        SessionInput::Request(SessionRequest::Claim(_)) | SessionInput::Abort(_)
+    )
 }
 
 fn input_of(line: &[u8]) -> SessionInput {

@@ -16,6 +16,7 @@ use super::{
     jobs::one_node,
     sessions::{PATIENT, open, shell},
 };
+use crate::lock_examples::example;
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     system_tests![
@@ -26,6 +27,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [Need::Packages(&["curl"])] a_change_costs_nothing_for_the_watchers_of_other_names,
         [] a_watch_ends_with_the_right_of_its_user,
         [] a_lookup_is_exact_and_sees_only_its_users_names,
+        [Need::CCompiler, Need::Packages(&["curl"])] the_curl_examples_work_on_a_development_cluster,
     ]
 }
 
@@ -222,4 +224,29 @@ fn a_lookup_is_exact_and_sees_only_its_users_names() {
             .collect();
         assert_eq!(found.join(" "), last_words, "{arguments}");
     }
+}
+
+fn the_curl_examples_work_on_a_development_cluster() {
+    // It provides only the network namespace.
+    let machine = Cluster::new(Spec {
+        nodes: 1,
+        ..Spec::default()
+    });
+    let start = |script: &str| {
+        let script = script.replace("curl ", "corosync dev run 1 curl ");
+        shell(
+            &machine,
+            1,
+            &format!("export TMPDIR=$PWD; {script}; echo status $?"),
+        )
+    };
+    let mut cluster = start("corosync dev --nodes 1");
+    wait_text(&mut cluster, "The cluster is running");
+    wait_text(&mut start(example("watch")), r#""claims":[]"#);
+    let mut session = start(example("session"));
+    for text in ["granted", "renewed", "released", "status 0"] {
+        wait_text(&mut session, text);
+    }
+    cluster.say("quit");
+    cluster.wait_line("status 0");
 }
