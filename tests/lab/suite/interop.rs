@@ -8,6 +8,7 @@ mod debian;
 mod differential;
 mod dlm;
 mod guide;
+mod lock_recipes;
 mod notifyd;
 mod pacemaker;
 mod package;
@@ -28,6 +29,7 @@ pub(crate) fn tests() -> Vec<Test> {
         differential::tests(),
         dlm::tests(),
         guide::tests(),
+        lock_recipes::tests(),
         notifyd::tests(),
         pacemaker::tests(),
         package::tests(),

@@ -44,7 +44,8 @@ pub(crate) struct Lock {
 
     /// Keep it for at least so long, even if the command ends earlier.
     ///
-    /// With --nonblock, a cron job that starts on all nodes within this time runs only once.
+    /// With --nonblock, a cron job that starts on all nodes within this time runs only once. The
+    /// other nodes print nothing.
     #[arg(long, value_name = "TIME", default_value = "0s", value_parser = duration::parse)]
     hold: Duration,
 
@@ -90,7 +91,13 @@ pub(super) fn run(lock: &Lock, kind: ClaimKind, daemon: &Daemon) -> Result<Exit,
     } else {
         lock.job.timeout
     };
-    let guard = lock.job.acquire(kind, wait, daemon)?;
+    let guard = match lock.job.acquire(kind, wait, daemon) {
+        // This is the normal case on all nodes but one, and cron would mail each message.
+        Err(Failure { code: LOCKED, .. }) if lock.nonblock && !lock.hold.is_zero() => {
+            return exit_with(LOCKED);
+        }
+        result => result?,
+    };
     lock.job.supervise(kind, guard, lock.hold)
 }
 

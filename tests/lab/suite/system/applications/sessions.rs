@@ -150,7 +150,8 @@ fn a_job_that_starts_on_all_nodes_runs_once() {
     let mut first = shell(&cluster, 1, job);
     first.wait_line("ran");
     for node in [2, 3] {
-        let mut late = shell(&cluster, node, job);
+        assert_eq!(shell(&cluster, node, job).whole_output(), ["status 73"]);
+        let mut late = shell(&cluster, node, &job.replace("--hold 1000", ""));
         assert!(
             late.wait_word("corosyncctl: lock \"tick\" is held by")
                 .ends_with("on node 1")
