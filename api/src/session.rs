@@ -122,6 +122,8 @@ pub struct ClaimQuery {
     pub prefix: String,
     /// Send another line whenever the answer changes.
     pub watch: bool,
+    /// List what this node knows even without quorum. That may be only a part of the claims.
+    pub partial: bool,
 }
 
 /// The answer of `/v1/claims`: the claims in this node's partition, which has quorum.

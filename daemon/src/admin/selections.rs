@@ -191,7 +191,9 @@ fn outdate(selections: &[Weak<Selection>], old: &ClaimList, new: &ClaimList) {
 }
 
 fn encode(list: &ClaimList, is_root: bool, query: &ClaimQuery) -> Result<Bytes, Error> {
-    if let Some(error) = &list.unknown {
+    if let Some(error) = &list.unknown
+        && !query.partial
+    {
         return Err(error.clone());
     }
     let selected = list.claims.iter().filter(|claim| claim.matches(query));

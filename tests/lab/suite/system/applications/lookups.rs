@@ -119,6 +119,10 @@ fn a_node_that_cannot_know_says_so_and_gives_no_list() {
     shell(&cluster, 1, "corosyncctl claims web; echo $?").wait_line("3");
     wait_text(&mut http, r#"{"error":{"kind":"no_quorum""#);
     shell(&cluster, 1, &format!("{request} -w '%{{http_code}}'")).wait_line("409");
+    wait_text(
+        &mut shell(&cluster, 1, &format!("{request}?partial=true")),
+        r#"{"claims":"#,
+    );
     cluster.network().heal();
     wait_text(&mut http, "two");
     wait_text(&mut watch, "two");
