@@ -90,6 +90,10 @@ impl Default for SessionOptions {
 /// A daemon that runs refuses a claim in time by itself, and names the reason.
 const REFUSAL_MAX: Duration = Duration::from_secs(1);
 
+/// How long a claim that waits for no other one waits for the ring. After the loss of a node, that
+/// can stall for longer than a session timeout, and a cron job must not be skipped on all nodes.
+const STALL_MAX: Duration = Duration::from_secs(120);
+
 impl Session {
     /// A session with the default options. It does not block.
     ///
@@ -164,7 +168,7 @@ impl Session {
     ///
     /// A name has 1 to 255 bytes without control characters,
     /// and a value up to 1,024. Without `wait`, there is no time limit. With zero, the call waits
-    /// only for the ring, at most for the session's timeout.
+    /// only for the ring, at most for two minutes.
     ///
     /// # Errors
     /// [`SessionError::Locked`]: another client has it when the time is over.
@@ -188,11 +192,11 @@ impl Session {
             value: value.to_owned(),
             wait_ms: wait.map(milliseconds),
         };
-        let limit_ms = match request.wait_ms {
-            Some(0) => self.shared.query.timeout_ms.map(u64::from),
-            wait_ms => wait_ms,
+        let limit = match request.wait_ms {
+            None => Duration::MAX,
+            Some(0) => STALL_MAX,
+            Some(wait_ms) => Duration::from_millis(wait_ms) + REFUSAL_MAX,
         };
-        let limit = limit_ms.map_or(Duration::MAX, |it| Duration::from_millis(it) + REFUSAL_MAX);
         let acquisition = self.clone().acquire(request);
         self.background.spawn(async move {
             timeout(limit, acquisition)
