@@ -78,7 +78,7 @@ pub(crate) fn read(clock: ClockId) -> Duration {
     clock_gettime(clock).try_into().unwrap_or_default()
 }
 
-/// Wall-clock time since the Unix epoch. For display only, because the wall clock can be set.
+/// Wall-clock time since the Unix epoch. It can be set, so no timeout may depend on it.
 pub(crate) fn unix_time() -> Duration {
     SystemTime::now()
         .duration_since(SystemTime::UNIX_EPOCH)

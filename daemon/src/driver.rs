@@ -53,7 +53,7 @@ pub(crate) use self::{
     executor::Handles, network::Network, signals::Signals, startup::Startup, wakeup::Wakeup,
 };
 use crate::{
-    clock::Clock,
+    clock::{Clock, unix_time},
     exit::Exit,
     net::{Pending, Reason},
     systemd::Manager,
@@ -175,6 +175,7 @@ impl<'a> Driver<'a> {
     fn turn(&mut self, woken: Woken) -> Pending {
         let now = self.clock.now();
         self.executor.io.observer.set_time(now);
+        self.executor.node.set_unix_time(unix_time());
         if woken.threads {
             self.executor.take_results(now, &self.wakeup.reset());
         }

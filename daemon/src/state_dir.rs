@@ -289,7 +289,7 @@ impl Found {
 /// A sequence above all that a node can have used, unless it has formed more than one ring per
 /// microsecond since 1970.
 ///
-/// This is the only use of the wall clock. If the clock is wrong by years, the sequence may be too
+/// If the wall clock is wrong by years, the sequence may be too
 /// low; then the nonce in the ring id still keeps ring ids unique.
 fn far_ahead() -> RingSeq {
     let seconds = unix_time().as_secs();

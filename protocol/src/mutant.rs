@@ -314,6 +314,10 @@ mutants! {
     RestartForgetsHolders,
     /// Fencing tokens are used before their reservation is stored.
     TokensBeforeStored,
+    /// A reservation of fencing tokens follows the clock of the member that asks first.
+    FirstClockCounts,
+    /// Each reservation skips the unused tokens of the last one, so that they outrun the clocks.
+    TokensOutrunClocks,
     /// A partition that may have missed a reservation grants locks.
     StaleSideGrants,
     /// With `two_node`, both nodes go on granting after a partition.

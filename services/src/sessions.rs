@@ -74,8 +74,8 @@ pub(crate) struct Sessions {
     expiry: Option<Instant>,
     /// What the members have sent in this sync so far.
     staged: BTreeMap<NodeId, SessionReport>,
-    /// Unix time at [`Instant::ZERO`], as of the last new session. `None` if the clock is not set.
-    unix_origin: Option<Duration>,
+    /// The wall clock at the present input, in microseconds since 1970.
+    unix_us: u64,
     /// The daemon has a [`ClaimList`], and must be told when that is outdated.
     is_listed: bool,
 }
@@ -127,9 +127,13 @@ impl Sessions {
             obstacle: Some(GrantObstacle::NoQuorum),
             expiry: None,
             staged: BTreeMap::new(),
-            unix_origin: None,
+            unix_us: 0,
             is_listed: false,
         }
+    }
+
+    pub(crate) fn set_unix_time(&mut self, unix_time: Duration) {
+        self.unix_us = u64::try_from(unix_time.as_micros()).unwrap_or(u64::MAX);
     }
 
     pub(crate) fn handle_input(
@@ -142,7 +146,6 @@ impl Sessions {
     ) {
         match input {
             SessionInput::Open(opening) => {
-                self.unix_origin = opening.unix_time.checked_sub(now.since(Instant::ZERO));
                 let right = admission.right_of(opening.process);
                 let opened = self.local.open(now, session, opening, right);
                 let event = opened.unwrap_or_else(|error| SessionEvent::Ended { error });
@@ -454,13 +457,17 @@ impl Sessions {
             | SessionMessage::Stored { ring, .. }
             | SessionMessage::Expire { ring, .. }
                 if self.ring != Some(ring) => {}
-            SessionMessage::Reserve { after, floor, .. } => {
+            SessionMessage::Reserve { ring, after, floor } => {
                 let mut timeout_ms = self.table.timeout_ms_max();
                 if self.absent.unknown_until().is_some() {
                     timeout_ms = timeout_ms.max(self.token_record().timeout_ms);
                 }
                 self.reservation
-                    .on_reserve(after, floor, timeout_ms, &self.members);
+                    .on_reserve(sender, after, floor, timeout_ms, &self.members);
+                // The first sender has quorum and the proof, so this node needs neither to answer.
+                if self.reservation.is_asking() {
+                    self.request_tokens(ring, out);
+                }
             }
             SessionMessage::Stored { end, .. } => {
                 self.reservation
@@ -590,7 +597,7 @@ impl Sessions {
                 GrantObstacle::Stale
             });
         }
-        self.reserve(now, ring, stored_end, out);
+        self.reserve(ring, stored_end, out);
         self.expire_absent(now, ring, out);
         if self.reservation.is_serving() {
             if !was_serving {
@@ -606,23 +613,21 @@ impl Sessions {
         waits.then_some(GrantObstacle::UnknownHolders)
     }
 
-    fn reserve(&mut self, now: Instant, ring: RingId, stored_end: u64, out: &mut Outbox) {
+    fn reserve(&mut self, ring: RingId, stored_end: u64, out: &mut Outbox) {
         let timeout_ms = self.table.timeout_ms_max();
         // Where a node can be left alone with quorum, it needs the proof before anybody asks for a
         // lock. Other clusters pay nothing unless they use locks.
         let is_wanted = timeout_ms > 0 || self.votes.two_node || self.votes.has_device;
         if is_wanted && !self.reservation.covers(timeout_ms) {
-            // No promise rests on this clock. It makes tokens grow in practice even where the
-            // latest reservation is gone: after force, or in a cluster that is set up again.
-            let unix_time = self
-                .unix_origin
-                .map(|origin| origin + now.since(Instant::ZERO));
-            let floor = unix_time.unwrap_or_default().as_micros() as u64;
-            if let Some(message) = self.reservation.request(ring, floor) {
-                message.send(out);
-            }
+            self.request_tokens(ring, out);
         }
         if let Some(message) = self.reservation.confirm(ring, stored_end) {
+            message.send(out);
+        }
+    }
+
+    fn request_tokens(&mut self, ring: RingId, out: &mut Outbox) {
+        if let Some(message) = self.reservation.request(ring, self.unix_us) {
             message.send(out);
         }
     }

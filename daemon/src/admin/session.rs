@@ -12,7 +12,6 @@ use super::{
     answer::json_line,
     streams::{Lines, StreamSlot},
 };
-use crate::clock;
 
 /// Enough for the longest name and value, even if each character is escaped.
 const LINE_BYTES_MAX: usize = 16 * 1024;
@@ -35,7 +34,6 @@ pub(super) async fn open(
         process: caller.process,
         user: slot.user_name(caller.process.uid).await?,
         query,
-        unix_time: clock::unix_time(),
     };
     // This future is dropped if the client goes away, but the service must learn of that.
     let (respond, response) = oneshot::channel();

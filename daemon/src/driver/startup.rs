@@ -11,6 +11,7 @@ use votes::VoteHistory;
 
 use super::{executor::Executor, network::Network};
 use crate::{
+    clock::unix_time,
     start_error::StartError,
     state_dir::{Loaded, LoadedVotes, Origin, StateDir, Unusable},
 };
@@ -93,7 +94,9 @@ impl Startup {
             } else {
                 VoteHistory::FirstStart
             };
-            let restored = executor.node.restore(now, found.ring_seq.ring_seq, votes);
+            let restored = executor
+                .node
+                .restore(now, unix_time(), found.ring_seq.ring_seq, votes);
             self.step = Step::Socket { restored };
         }
         if executor

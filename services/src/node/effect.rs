@@ -1,7 +1,5 @@
 //! The interface to the daemon: the effects that a node emits, and the inputs that it takes.
 
-use std::time::Duration;
-
 use api::{Invitation, NodeEvent, SessionEvent, SessionQuery, SessionRequest};
 use bytes::Bytes;
 use ipc::message::{ClientId, Event, Reply, Service};
@@ -177,8 +175,6 @@ pub struct SessionOpening {
     pub user: String,
     /// What it asks for.
     pub query: SessionQuery,
-    /// The time since 1970.
-    pub unix_time: Duration,
 }
 
 /// Identifies a check of the configuration. Numbers are unique within one incarnation.

@@ -39,7 +39,6 @@ pub fn sessions<'a>(inputs: impl Iterator<Item = &'a [u8]>) {
         process: ClientProcess::ROOT,
         user: "r".to_owned(),
         query: Default::default(),
-        unix_time: Duration::ZERO,
     };
     sessions.handle_input(
         now,

@@ -28,7 +28,8 @@ pub(super) enum SessionMessage {
     },
     /// That claim has ended.
     Release { number: u64 },
-    /// The members reserve tokens that follow `after`, and are not below `floor`.
+    /// The sender asks for the reservation that follows the one that ends at `after`. `floor` is
+    /// its wall clock, in microseconds.
     Reserve {
         ring: RingId,
         after: u64,

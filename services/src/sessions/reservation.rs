@@ -8,6 +8,9 @@
 //! | Each partition with quorum has one of its members. | a majority |
 //! | A member has been serving since that reservation. | the survivor of a pair with an arbiter |
 //! | No member's last reservation includes an absent node. | that survivor after a restart |
+//!
+//! After force or the loss of disks, nobody knows the latest reservation. So a block also starts no
+//! lower than the members' wall clocks, in microseconds, and tokens are used more slowly than that.
 
 use std::{collections::BTreeSet, ops::Range};
 
@@ -38,13 +41,19 @@ enum ReservationPhase {
     Unproven,
     /// The ring has none, but may make one.
     Proven,
+    /// These members have asked for one. `floor` is the highest of their clocks.
+    Asking {
+        senders: BTreeSet<NodeId>,
+        floor: u64,
+    },
     /// These members have stored it.
     Storing(BTreeSet<NodeId>),
     Open,
 }
 
-/// The tokens of one reservation. The next one costs a write on each member.
-const BLOCK: u64 = 1 << 20;
+/// The tokens of one reservation. The next one costs a write on each member. A new ring skips the
+/// rest of the block, so the clocks must pass it before the ring changes again: that takes 16 ms.
+const BLOCK: u64 = 1 << 14;
 
 /// A clock that is far ahead must leave enough tokens for the life of the cluster.
 const FLOOR_MAX: u64 = TOKEN_MAX / 2;
@@ -83,6 +92,8 @@ impl Reservation {
             }
             self.record.timeout_ms = self.record.timeout_ms.max(report.timeout_ms);
         }
+        // Absent nodes may have used any token of the last block.
+        self.tokens = self.record.end..self.record.end;
         self.enter(ReservationPhase::Unproven);
         if reports.iter().all(|report| report.has_all_peers) {
             self.phase = ReservationPhase::Proven;
@@ -122,6 +133,11 @@ impl Reservation {
         self.phase != ReservationPhase::Unproven
     }
 
+    /// Whether a reservation waits for the clocks of members.
+    pub(super) fn is_asking(&self) -> bool {
+        matches!(self.phase, ReservationPhase::Asking { .. })
+    }
+
     pub(super) fn is_open(&self) -> bool {
         self.phase == ReservationPhase::Open
     }
@@ -135,11 +151,11 @@ impl Reservation {
         self.tokens.next()
     }
 
-    /// The message that asks for a new reservation, unless one is under way.
+    /// The message that asks for a new reservation, unless this node has sent it.
     pub(super) fn request(&mut self, ring: RingId, floor: u64) -> Option<SessionMessage> {
         let may_ask = matches!(
             self.phase,
-            ReservationPhase::Proven | ReservationPhase::Open
+            ReservationPhase::Proven | ReservationPhase::Asking { .. } | ReservationPhase::Open
         );
         let after = self.record.end;
         if !may_ask || self.has_sent || after >= TOKEN_MAX {
@@ -149,13 +165,43 @@ impl Reservation {
         Some(SessionMessage::Reserve { ring, after, floor })
     }
 
-    /// Handles that message. Of those with the same `after`, the first one counts.
-    pub(super) fn on_reserve(&mut self, after: u64, floor: u64, timeout_ms: u32, ring: &[Member]) {
+    /// Handles that message. The block is chosen when all members have sent it, because the clock
+    /// of the first one may not be set.
+    pub(super) fn on_reserve(
+        &mut self,
+        sender: NodeId,
+        after: u64,
+        clock: u64,
+        timeout_ms: u32,
+        ring: &[Member],
+    ) {
         if after != self.record.end {
             return;
         }
-        let start = after.max(floor.min(FLOOR_MAX)).clamp(1, TOKEN_MAX);
-        self.tokens = start..TOKEN_MAX.min(start + BLOCK);
+        let (mut senders, mut floor) = match &mut self.phase {
+            ReservationPhase::Asking { senders, floor } => (std::mem::take(senders), *floor),
+            _ => (BTreeSet::new(), clock),
+        };
+        senders.insert(sender);
+        floor = floor.max(clock);
+        if mutant!(FirstClockCounts) {
+            senders.extend(ring.iter().map(|member| member.node));
+        }
+        if senders.len() < ring.len() {
+            // Not `enter`: if this node has asked already, that is its message of this phase.
+            self.phase = ReservationPhase::Asking { senders, floor };
+            return;
+        }
+
+        // Within a ring, all members know which tokens are unused. If those were skipped, clients
+        // with ever longer timeouts could drive the tokens ahead of the clocks.
+        let mut unused = self.tokens.start;
+        if mutant!(TokensOutrunClocks) {
+            unused = after;
+        }
+        let start = unused.max(floor.min(FLOOR_MAX)).clamp(1, TOKEN_MAX);
+        // The end identifies a reservation, so it must grow.
+        self.tokens = start..(start + BLOCK).max(after + 1).min(TOKEN_MAX);
         self.record = TokenRecord {
             end: self.tokens.end,
             // Otherwise a client could cause a write for each millisecond.

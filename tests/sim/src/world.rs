@@ -553,7 +553,13 @@ impl World {
         if !self.is_manual {
             executive.ring_trace().switch_on();
         }
-        executive.restore(now, boot.ring_seq, self.nodes[index].disk.votes_for_start());
+        let unix_time = self.nodes[index].wall_clock.read(self.now);
+        executive.restore(
+            now,
+            unix_time,
+            boot.ring_seq,
+            self.nodes[index].disk.votes_for_start(),
+        );
         self.propose_key(index, &mut executive);
         self.nodes[index].executive = Some(Box::new(executive));
         self.nodes[index].addresses = self.nodes[index].identity.addresses.clone();
@@ -571,6 +577,11 @@ impl World {
             format!("starts as {id} with ring sequence {}", boot.ring_seq)
         });
         self.wants_turn(index);
+    }
+
+    /// Sets a machine's time of day.
+    pub fn set_wall_clock(&mut self, index: usize, clock: crate::node::WallClock) {
+        self.nodes[index].wall_clock = clock;
     }
 
     /// Sets the ring sequence that a node finds on its disk at its next start.
@@ -897,8 +908,7 @@ impl Drop for World {
     }
 }
 
-/// Prints the nodes' log. The simulated nodes have no wall clock, so the spans carry the virtual
-/// time.
+/// Prints the nodes' log. The spans carry the virtual time.
 fn show_logs() {
     let debug = tracing_subscriber::filter::LevelFilter::DEBUG;
     let lines = tracing_subscriber::fmt()

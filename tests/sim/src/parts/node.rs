@@ -62,6 +62,31 @@ impl Clock {
     }
 }
 
+/// A machine's time of day.
+#[derive(Clone, Copy, Debug)]
+pub enum WallClock {
+    /// It always shows 1970.
+    Unset,
+    /// It is ahead of the true time by so much.
+    Ahead(Duration),
+}
+
+impl WallClock {
+    /// It shows the true time.
+    pub const RIGHT: Self = Self::Ahead(Duration::ZERO);
+
+    /// The time since 1970 that it shows at the simulator's time `now`.
+    pub fn read(self, now: Instant) -> Duration {
+        match self {
+            Self::Unset => Duration::ZERO,
+            Self::Ahead(error) => UNIX_START + now.since(Instant::ZERO) + error,
+        }
+    }
+}
+
+/// The true time since 1970 at the simulator's time zero.
+const UNIX_START: Duration = Duration::from_secs(1_800_000_001);
+
 const MILLION: u64 = 1_000_000;
 
 /// `(nanos * times + more) / parts`. Clocks are read in every turn, and a 128-bit division takes
@@ -177,6 +202,8 @@ pub struct Node {
     pub addresses: Addresses,
     /// The node's clock.
     pub clock: Clock,
+    /// Its time of day.
+    pub wall_clock: WallClock,
     /// The latest time that was passed to the machine. Its time must never go backwards.
     pub latest: Instant,
     /// The node's stable storage.
@@ -268,6 +295,7 @@ impl Node {
             is_powered: true,
             life: 0,
             clock,
+            wall_clock: WallClock::RIGHT,
             latest: Instant::ZERO,
             disk: Disk::default(),
             packets: VecDeque::new(),

@@ -17,6 +17,7 @@ use crate::{
     files::ConfigFile,
     history::End,
     network::Quality,
+    node::WallClock,
     rng::Rng,
     world::{ArbiterMachines, Options, Seed, World},
 };
@@ -210,6 +211,10 @@ impl Run {
             }
             Shape::Changing => voters::cluster(seed, nodes, options),
         };
+        // While the disks last, tokens must grow without the help of a clock.
+        for node in 0..world.nodes().len() {
+            world.set_wall_clock(node, WallClock::Unset);
+        }
         let rng = world.dice();
         Self {
             world,

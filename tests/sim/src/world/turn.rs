@@ -47,6 +47,7 @@ impl World {
         };
         let now = node.clock.local(self.now).max(node.latest);
         node.latest = now;
+        executive.set_unix_time(node.wall_clock.read(self.now));
         let name = self
             .verbose
             .then(|| self.nodes[index].identity.name.clone());

@@ -152,8 +152,6 @@ impl Process {
                 timeout_ms: Some(self.timeout_ms),
                 owner: None,
             },
-            // Tokens must grow without the help of a clock.
-            unix_time: Duration::ZERO,
         };
         world.submit(connection, SessionInput::Open(opening));
         self.claim(world, ENTRY, ClaimKind::Entry, None);
