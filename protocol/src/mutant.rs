@@ -318,6 +318,10 @@ mutants! {
     FirstClockCounts,
     /// Each reservation skips the unused tokens of the last one, so that they outrun the clocks.
     TokensOutrunClocks,
+    /// A new ring continues the tickets of waiters from the claims that are left.
+    TicketsRestart,
+    /// The ticket of a waiter does not depend on the time of its claim.
+    TicketsIgnoreClocks,
     /// A partition that may have missed a reservation grants locks.
     StaleSideGrants,
     /// With `two_node`, both nodes go on granting after a partition.

@@ -194,7 +194,7 @@ impl Sessions {
             Some(obstacle) if request.kind != ClaimKind::Entry && is_final(obstacle) => {
                 Err(obstacle.into())
             }
-            _ => self.local.claim(now, session, request, out),
+            _ => self.local.claim(now, self.unix_us, session, request, out),
         };
         if let Err(error) = result {
             let holder = None;
@@ -316,6 +316,7 @@ impl Sessions {
         self.untold.clear();
         let mut report = SessionReport {
             tokens: self.reservation.report(members),
+            last_ticket: self.table.last_ticket(),
             own: Vec::new(),
             absent: Vec::new(),
             unknown: RemainingWait::NotStarted,
@@ -392,8 +393,12 @@ impl Sessions {
         if reports.len() < self.members.len() {
             self.absent.assume_unknown();
         }
+        let last_ticket = reports
+            .values()
+            .map(|report| report.last_ticket)
+            .fold(0, u64::max);
         claims.extend(reports.into_values().flat_map(|report| report.own));
-        self.table = ClaimTable::merge(claims);
+        self.table = ClaimTable::merge(claims, last_ticket);
         self.depose_rivals(out);
     }
 
@@ -443,8 +448,16 @@ impl Sessions {
                 number,
                 terms,
                 may_queue,
+                unix_us,
             } => {
-                self.on_claim(now, ClaimId { member, number }, terms, may_queue, out);
+                self.on_claim(
+                    now,
+                    ClaimId { member, number },
+                    terms,
+                    may_queue,
+                    unix_us,
+                    out,
+                );
             }
             SessionMessage::Release { number } => {
                 self.table.remove(ClaimId { member, number });
@@ -491,6 +504,7 @@ impl Sessions {
         id: ClaimId,
         terms: Arc<ClaimTerms>,
         may_queue: bool,
+        unix_us: u64,
         out: &mut Outbox,
     ) {
         let is_own = id.member == self.this;
@@ -512,7 +526,7 @@ impl Sessions {
         if is_own && !terms.is_exclusive() {
             self.local.grant(now, id.number, None, out);
         }
-        self.table.append(id, terms);
+        self.table.append(id, terms, unix_us);
     }
 
     /// Gives tokens to the claims that are first in their queues, on all members alike.

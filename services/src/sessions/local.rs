@@ -119,6 +119,7 @@ impl LocalSessions {
     pub(super) fn claim(
         &mut self,
         now: Instant,
+        unix_us: u64,
         id: SessionId,
         request: ClaimRequest,
         out: &mut Outbox,
@@ -163,6 +164,7 @@ impl LocalSessions {
             number,
             terms,
             may_queue,
+            unix_us,
         }
         .send(out);
         Ok(())

@@ -25,6 +25,8 @@ pub(super) enum SessionMessage {
         terms: Arc<ClaimTerms>,
         /// Otherwise it is refused if the name has a claim.
         may_queue: bool,
+        /// The sender's wall clock at the request.
+        unix_us: u64,
     },
     /// That claim has ended.
     Release { number: u64 },
@@ -61,6 +63,8 @@ pub(super) enum RemainingWait {
 #[derive(Clone, Debug, Eq, PartialEq, Deserialize, Serialize)]
 pub(super) struct SessionReport {
     pub(super) tokens: TokenReport,
+    /// The highest ticket that it has seen.
+    pub(super) last_ticket: u64,
     /// The claims of its clients.
     pub(super) own: Vec<OrderedClaim>,
     /// The holders that it knows on nodes outside the ring.

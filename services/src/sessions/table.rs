@@ -1,5 +1,9 @@
 //! All claims of a ring. Only the sync and delivered messages change the table, so it is the same
 //! on all members.
+//!
+//! Tickets order the waiters. They are a hybrid logical clock: a claim gets the time of its
+//! request, but at least one more than any ticket that a member has seen. So wall clocks decide only
+//! between claims that were made in different partitions.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,6 +11,7 @@ use std::{
 };
 
 use api::ClaimState;
+use protocol::mutant;
 
 use super::claim::{ClaimId, ClaimKey, ClaimTerms, OrderedClaim};
 
@@ -22,9 +27,13 @@ pub(super) struct ClaimTable {
     last_ticket: u64,
 }
 
+/// No clock or report can raise the tickets beyond this, so they never run out.
+const TICKET_FLOOR_MAX: u64 = 1 << 55;
+
 impl ClaimTable {
-    /// The table of a new ring. Holders come first, and waiters keep their order.
-    pub(super) fn merge(mut claims: Vec<OrderedClaim>) -> Self {
+    /// The table of a new ring. Holders come first, and waiters keep their order. `last_ticket`:
+    /// the highest that a member has seen. Its claim may be on an absent node, and come back.
+    pub(super) fn merge(mut claims: Vec<OrderedClaim>, last_ticket: u64) -> Self {
         for claim in &mut claims {
             claim.ticket = match claim.token {
                 Some(_) => 0,
@@ -34,17 +43,31 @@ impl ClaimTable {
         claims.sort_by_key(|claim| (claim.ticket, claim.id));
         let mut table = Self::default();
         claims.into_iter().for_each(|claim| table.push(claim));
+        if mutant!(TicketsRestart) {
+            return table;
+        }
+        table.last_ticket = table.last_ticket.max(last_ticket.min(TICKET_FLOOR_MAX));
         table
     }
 
+    pub(super) fn last_ticket(&self) -> u64 {
+        self.last_ticket
+    }
+
     /// Puts a new claim at the end of its queue.
-    pub(super) fn append(&mut self, id: ClaimId, terms: Arc<ClaimTerms>) {
+    pub(super) fn append(&mut self, id: ClaimId, terms: Arc<ClaimTerms>, mut unix_us: u64) {
+        if mutant!(TicketsIgnoreClocks) {
+            unix_us = 0;
+        }
         let state = if terms.is_exclusive() {
             ClaimState::Waiting
         } else {
             ClaimState::Held
         };
-        let ticket = self.last_ticket.saturating_add(1);
+        let ticket = self
+            .last_ticket
+            .saturating_add(1)
+            .max(unix_us.min(TICKET_FLOOR_MAX));
         self.push(OrderedClaim {
             id,
             ticket,

@@ -44,7 +44,7 @@ fn holder(node: u32, number: u64) -> OrderedClaim {
 fn report_of(claims: Vec<OrderedClaim>) -> Bytes {
     let mut sessions = Sessions::new(member(1));
     sessions.absent.remove(AbsentHolder::Unknown);
-    sessions.table = ClaimTable::merge(claims);
+    sessions.table = ClaimTable::merge(claims, 9);
     sessions.begin_sync(Instant::ZERO, &[member(1)])
 }
 
@@ -61,6 +61,7 @@ fn messages_of_earlier_releases_are_read() {
             number: 1,
             terms,
             may_queue: true,
+            unix_us: 8,
         },
         SessionMessage::Release { number: 2 },
         SessionMessage::Reserve {
