@@ -276,6 +276,13 @@ impl Sessions {
 
     pub(crate) fn handle_timeout(&mut self, now: Instant, out: &mut Outbox) {
         for number in self.local.handle_timeout(now, out) {
+            // With a long token timeout, the ring can stall for longer than a session timeout while
+            // quorum stays. If all nodes gave up, a cron job would run nowhere.
+            let awaits_ring =
+                self.obstacle.is_none() && self.table.get(self.own_id(number)).is_none();
+            if awaits_ring && self.local.prolong_attempt(now, number) {
+                continue;
+            }
             let key = self.local.key_of(number);
             let first = self.table.queue(key).next();
             let is_rival = |first: &&OrderedClaim| {
@@ -287,6 +294,7 @@ impl Sessions {
             ) {
                 (Some(error), _) => self.local.refuse(number, error, None, out),
                 (None, Some(first)) => self.local.refuse(number, first.refusal(), Some(first), out),
+                (None, None) if self.local.prolong_attempt(now, number) => {}
                 (None, None) => {
                     let text = "the ring has not ordered the claim in time";
                     self.local
@@ -525,6 +533,10 @@ impl Sessions {
         }
         if is_own && !terms.is_exclusive() {
             self.local.grant(now, id.number, None, out);
+        }
+        if is_own && self.obstacle.is_none() {
+            // A stall may have used up its time, and the new ring has yet to reserve tokens.
+            self.local.prolong_attempt(now, id.number);
         }
         self.table.append(id, terms, unix_us);
     }

@@ -54,6 +54,8 @@ struct LocalClaim {
     account: Account,
     terms: Arc<ClaimTerms>,
     state: LocalState,
+    /// It waits for the ring, but for no other claim: `wait_ms` is 0.
+    is_attempt: bool,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -155,6 +157,7 @@ impl LocalSessions {
             account: session.account,
             terms: Arc::clone(&terms),
             state: LocalState::Waiting { until },
+            is_attempt: request.wait_ms == Some(0),
         };
         let due = until.min(session.expires);
         self.claims.insert(number, claim);
@@ -354,6 +357,21 @@ impl LocalSessions {
             }
         }
         impatient
+    }
+
+    /// Lets a claim with `wait_ms` 0 wait for the ring as long as its session lasts now. Returns
+    /// whether it is such a claim, and has time left.
+    pub(super) fn prolong_attempt(&mut self, now: Instant, number: u64) -> bool {
+        let Some(claim) = self.claims.get_mut(&number) else {
+            return false;
+        };
+        if !claim.is_attempt || !matches!(claim.state, LocalState::Waiting { .. }) {
+            return false;
+        }
+        let until = self.sessions[&claim.session].expires;
+        claim.state = LocalState::Waiting { until };
+        self.check_at(until);
+        now < until
     }
 
     fn check_at(&mut self, at: Instant) {

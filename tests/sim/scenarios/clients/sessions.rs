@@ -231,3 +231,19 @@ fn tokens_grow_while_all_nodes_are_replaced() {
     (2..4).for_each(|node| run.world.power_off(node));
     assert_eq!(run.check_recovery().and(run.check_histories()), Ok(()));
 }
+
+#[test]
+fn a_claim_that_does_not_queue_outlasts_a_stall_of_the_ring() {
+    let mut run = Run::new(0, Shape::Fixed, 3);
+    run.world.options.timing = sim::world::Timing::of_token(3, 10 * SECOND);
+    (0..3).for_each(|node| run.world.power_off(node));
+    run.repair();
+    run.run_for(60 * SECOND);
+    run.world.power_off(2);
+    let mut job = Process::new(0, "x", 4_000, FOREVER);
+    job.wait_ms = Some(0);
+    run.processes.push(job);
+    let took = run.run_until(60 * SECOND, |run| holds(run, 0));
+    assert_eq!(run.processes[0].refusal, None);
+    assert!(took > Some(4 * SECOND), "{took:?}");
+}
