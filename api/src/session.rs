@@ -276,6 +276,6 @@ pub struct SessionCounts {
     pub granted: u64,
     /// Claims that were lost since then.
     pub lost: u64,
-    /// There is an [obstacle](Claims::obstacle).
+    /// Locks or elections are in use, and there is an [obstacle](Claims::obstacle).
     pub is_blocked: bool,
 }

@@ -43,6 +43,15 @@ groups:
           summary: "a program on {{ $labels.instance }} does not read its cluster messages"
           action: "Run `corosyncctl doctor` on any node: it names the program and its process id."
 
+      # After a restart of all nodes, locks wait for up to a minute by design.
+      - alert: CorosyncLocksBlocked
+        expr: corosync_locks_blocked == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} grants no locks, so jobs that need one do not run there"
+          action: "Run `corosyncctl claims` there: it shows the reason and the remedy."
+
       # The only warning before a node is evicted, and then fenced.
       - alert: CorosyncNearMiss
         expr: corosync_last_near_miss_ratio > 0 and increase(corosync_near_misses_total[15m]) > 0

@@ -70,6 +70,8 @@ pub(crate) struct Sessions {
     untold: BTreeMap<u64, u64>,
     reservation: Reservation,
     obstacle: Option<GrantObstacle>,
+    /// A client has asked for a lock or a leadership, even if it was refused at once.
+    was_asked: bool,
     /// When this node must tell the members that the wait for an absent holder is over.
     expiry: Option<Instant>,
     /// What the members have sent in this sync so far.
@@ -125,6 +127,7 @@ impl Sessions {
             untold: BTreeMap::new(),
             reservation: Reservation::default(),
             obstacle: Some(GrantObstacle::NoQuorum),
+            was_asked: false,
             expiry: None,
             staged: BTreeMap::new(),
             unix_us: 0,
@@ -188,6 +191,7 @@ impl Sessions {
                 .local
                 .abort(session, Error::new(ErrorKind::BadRequest, text), out);
         }
+        self.was_asked |= request.kind != ClaimKind::Entry;
         let is_final =
             |obstacle| obstacle == GrantObstacle::NoProvider || request.wait_ms == Some(0);
         let result = match self.obstacle {
@@ -249,8 +253,16 @@ impl Sessions {
     }
 
     pub(crate) fn counts(&self) -> SessionCounts {
+        // Most pairs run only Pacemaker, and must not get a warning about locks with each failure.
+        let uses_locks = self.was_asked || self.token_record().timeout_ms > 0;
+        let has_fault = match self.obstacle {
+            // This is a setting, and each claim is refused with the remedy.
+            Some(GrantObstacle::NoProvider) => false,
+            Some(_) => true,
+            None => self.reservation.witnesses().is_some(),
+        };
         SessionCounts {
-            is_blocked: self.obstacle.is_some() || self.reservation.witnesses().is_some(),
+            is_blocked: uses_locks && has_fault,
             ..self.local.counts()
         }
     }

@@ -79,7 +79,7 @@ fn sessions(state: &NodeState, out: &mut Metrics) {
         .help("Registry entries of local clients.")
         .value(counts.entries as f64);
     out.gauge("locks_blocked")
-        .help("Whether something keeps this node from granting any lock.")
+        .help("Whether locks are in use, and this node cannot grant any.")
         .value(counts.is_blocked);
     out.counter("locks_granted")
         .help("Locks and leaderships that local clients have got.")

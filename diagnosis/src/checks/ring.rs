@@ -29,9 +29,8 @@ pub(super) fn check(timeline: &Timeline<'_>, known: &[&Problem], found: &mut Fou
         outsiders(timeline, known, found);
         waits(timeline, found);
     }
-    let sessions = local.sessions;
-    if sessions.is_blocked && sessions.waiting > 0 && local.view.is_quorate {
-        let text = "clients wait for locks, and this node cannot grant any at present";
+    if local.sessions.is_blocked && local.view.is_quorate {
+        let text = "this node has quorum, but cannot grant locks or elect leaders at present";
         found
             .add(Warning, Cause::LocksBlocked, [], text)
             .remedy(Investigate, "corosyncctl claims shows why");
