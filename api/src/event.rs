@@ -15,6 +15,7 @@ use crate::{
         ArbiterLoss, DeviceLoss, PeerLoss, PreviousRun, QuorumReason, RejectCause, RingEnd,
         SocketFault, StopCause, WaitEnd, Workaround,
     },
+    holder::{ClaimEnd, ClaimHolder},
     host::HungClient,
     network::LocalLink,
     time::as_milliseconds,
@@ -313,6 +314,22 @@ events! {
     },
     /// A client has stopped reading the messages of its group. It stays connected.
     ClientHung "client_hung" (HungClient),
+    /// A client of this node has got a lock, or has become a leader.
+    ClaimGranted "claim_granted" {
+        /// The client and the name.
+        holder: ClaimHolder,
+        /// How many events about this owner's names were left out before this one.
+        omitted: u64,
+    },
+    /// A client of this node, or of one that has left, has its lock or leadership no more.
+    ClaimEnded "claim_ended" {
+        /// The client and the name.
+        holder: ClaimHolder,
+        /// The reason.
+        cause: ClaimEnd,
+        /// How many events about this owner's names were left out before this one.
+        omitted: u64,
+    },
     /// The system clock was stepped. The ring does not depend on it.
     ClockSet "clock_set" {
         /// The step in milliseconds; negative if the clock was set back.
@@ -512,7 +529,9 @@ impl NodeEvent {
             Self::PathMtu { mtu, before, .. } => mtu < before,
             Self::Network(local) => local.fault.is_some(),
             Self::PauseOver { cause, .. } => *cause == WaitEnd::RingEnded,
+            Self::ClaimEnded { cause, .. } => !cause.is_voluntary(),
             Self::QuorumMissing(_)
+            | Self::ClaimGranted { .. }
             | Self::QuorumGained(_)
             | Self::PeerUp { .. }
             | Self::PeerDown { .. }
@@ -547,6 +566,7 @@ impl NodeEvent {
             Self::DeviceLost { cause } => cause.name(),
             Self::ArbiterLost { cause, .. } => cause.name(),
             Self::Rejected { cause, .. } => cause.name(),
+            Self::ClaimEnded { cause, .. } => cause.name(),
             Self::QuorumForced { .. } => "forced",
             Self::VotesWait { .. } | Self::ReloadRefused { .. } => "configuration",
             Self::PeerPoor { .. } => "poor_link",

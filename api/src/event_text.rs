@@ -199,6 +199,17 @@ fn sentence(event: &NodeEvent) -> String {
             program, pid, rule, ..
         } => format!("client \"{program}\" (process {pid}) was disconnected: {rule}"),
         ClientHung(client) => client.to_string(),
+        ClaimGranted { holder, omitted } => holder.sentence("now holds") + &omissions(*omitted),
+        ClaimEnded {
+            holder,
+            cause,
+            omitted,
+        } => format!(
+            "{}: {}{}",
+            holder.sentence("no longer holds"),
+            cause.clause(),
+            omissions(*omitted)
+        ),
         ClockSet { by_ms } => {
             let way = if *by_ms < 0 { "back" } else { "forward" };
             let tenths = by_ms.unsigned_abs() / 100;
@@ -258,6 +269,13 @@ fn sentence(event: &NodeEvent) -> String {
         }
         Unknown => "an event of another release".to_owned(),
     }
+}
+
+fn omissions(count: u64) -> String {
+    if count == 0 {
+        return String::new();
+    }
+    format!("; earlier events of this user that were not recorded: {count}")
 }
 
 /// A list of nodes with more entries than this is abbreviated.

@@ -50,6 +50,7 @@ mod dlm;
 mod event;
 mod event_text;
 mod history;
+mod holder;
 mod host;
 mod network;
 mod prediction;
@@ -65,8 +66,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    cause::*, command::*, dlm::*, event::*, event_text::*, history::*, host::*, network::*,
-    prediction::*, rights::*, ring_id::*, session::*, setting_value::*, state::*, time::*,
+    cause::*, command::*, dlm::*, event::*, event_text::*, history::*, holder::*, host::*,
+    network::*, prediction::*, rights::*, ring_id::*, session::*, setting_value::*, state::*,
+    time::*,
 };
 
 /// The name of the API's abstract Unix socket. `instance` is `system.ipc_instance`.

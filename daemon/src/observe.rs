@@ -202,6 +202,10 @@ impl Observer {
         let kind = row.kind();
         let cause = row.what.cause_label();
         *events.entry(kind).or_default() += 1;
+        // Clients cause these at will, and must not displace the events that the diagnosis needs.
+        if matches!(kind, EventKind::ClaimGranted | EventKind::ClaimEnded) {
+            return;
+        }
         for node in row.subjects() {
             latest.insert(EventLabels { kind, node, cause }, row.time_ms);
         }

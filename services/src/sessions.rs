@@ -14,6 +14,7 @@ mod absent;
 mod claim;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
+mod holder_log;
 mod list_obstacle;
 mod local;
 mod message;
@@ -27,7 +28,7 @@ mod tests;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use api::{
-    ClaimKind, ClaimRequest, ClaimState, Error, ErrorKind, SessionCounts, SessionEvent,
+    ClaimEnd, ClaimKind, ClaimRequest, ClaimState, Error, ErrorKind, SessionCounts, SessionEvent,
     SessionRequest,
 };
 use bytes::Bytes;
@@ -40,6 +41,7 @@ pub(crate) use self::list_obstacle::ListObstacle;
 use self::{
     absent::AbsentHolders,
     claim::{ClaimId, ClaimTerms},
+    holder_log::{HolderChange, HolderLog},
     local::{LocalSessions, check_right},
     message::{AbsentHolder, RemainingWait, SessionMessage, SessionReport},
     obstacle::GrantObstacle,
@@ -60,6 +62,7 @@ pub(crate) struct Sessions {
     this: Member,
     local: LocalSessions,
     list_obstacle: Option<ListObstacle>,
+    log: HolderLog,
     /// The last ring that has completed its sync. The next five fields belong to it.
     ring: Option<RingId>,
     members: Vec<Member>,
@@ -119,6 +122,7 @@ impl Sessions {
             this,
             local: LocalSessions::default(),
             list_obstacle: Some(ListObstacle::NoRing),
+            log: HolderLog::default(),
             ring: None,
             members: Vec::new(),
             table: ClaimTable::default(),
@@ -159,7 +163,7 @@ impl Sessions {
             }
             SessionInput::Request(SessionRequest::Release { id }) => {
                 if let Some(number) = self.local.number_of(session, id) {
-                    self.local.release(number, out);
+                    self.local.give_up(now, number, ClaimEnd::Released, out);
                 }
             }
             SessionInput::Request(SessionRequest::Renew { stamp }) => {
@@ -171,8 +175,8 @@ impl Sessions {
                     self.local.confirm(now, session, out);
                 }
             }
-            SessionInput::Abort(error) => self.local.abort(session, error, out),
-            SessionInput::Closed => self.local.close(session, out),
+            SessionInput::Abort(error) => self.local.abort(session, error, ClaimEnd::Aborted, out),
+            SessionInput::Closed => self.local.close(now, session, out),
         }
     }
 
@@ -187,9 +191,12 @@ impl Sessions {
         if self.local.number_of(session, id).is_some() {
             // The client would take a refusal for the end of the first claim.
             let text = format!("the session has a claim with id {id} already");
-            return self
-                .local
-                .abort(session, Error::new(ErrorKind::BadRequest, text), out);
+            return self.local.abort(
+                session,
+                Error::new(ErrorKind::BadRequest, text),
+                ClaimEnd::Aborted,
+                out,
+            );
         }
         self.was_asked |= request.kind != ClaimKind::Entry;
         let is_final =
@@ -213,7 +220,7 @@ impl Sessions {
     pub(crate) fn authorise(&mut self, admission: &Admission, out: &mut Outbox) {
         for (session, process) in self.local.processes() {
             if let Err(error) = check_right(admission.right_of(process)) {
-                self.local.abort(session, error, out);
+                self.local.abort(session, error, ClaimEnd::Aborted, out);
             }
         }
     }
@@ -221,7 +228,8 @@ impl Sessions {
     /// The node is about to leave.
     pub(crate) fn shut_down(&mut self, out: &mut Outbox) {
         for (session, _) in self.local.processes() {
-            self.local.abort(session, stopping(), out);
+            self.local
+                .abort(session, stopping(), ClaimEnd::DaemonStopped, out);
         }
     }
 
@@ -432,7 +440,8 @@ impl Sessions {
                 other.state == ClaimState::Held && (other.token, other.id) > (claim.token, claim.id)
             };
             if let Some(rival) = self.table.queue(&claim.terms.key).find(outranks) {
-                self.local.lose(claim.id.number, rival.refusal(), out);
+                self.local
+                    .lose(claim.id.number, rival.refusal(), ClaimEnd::Deposed, out);
             }
         }
     }
@@ -510,12 +519,28 @@ impl Sessions {
                 if self.absent.remove(holder)
                     && let AbsentHolder::Known(id) = holder
                 {
+                    self.note_expiry(now, id, out);
                     self.table.remove(id);
                 }
             }
         }
         self.grant_due();
         true
+    }
+
+    /// The members record the end of an absent holder, because its own node may be dead.
+    fn note_expiry(&mut self, now: Instant, id: ClaimId, out: &mut Outbox) {
+        if let Some(claim) = self.table.get(id)
+            && let Some(token) = claim.token
+        {
+            let change = HolderChange {
+                terms: Arc::clone(&claim.terms),
+                token,
+                claimed: now,
+                end: Some(ClaimEnd::NodeLeft),
+            };
+            out.events(self.log.admit(now, id.member.node, &change));
+        }
     }
 
     fn on_claim(
@@ -611,6 +636,9 @@ impl Sessions {
         };
         if facts.is_none_or(|facts| facts.quorate_ring.is_none()) {
             self.reservation.stop_serving();
+        }
+        for change in self.local.take_changes() {
+            out.events(self.log.admit(now, self.this.node, &change));
         }
         if std::mem::replace(&mut self.obstacle, obstacle) != obstacle {
             self.outdate_list(out);

@@ -112,6 +112,8 @@ pub(crate) const fn message_id(kind: EventKind) -> &'static str {
         EventKind::ArbiterAnswers => "d41e8f36097b4c5aa3f2b7c1586e9d04",
         EventKind::DeviceLost => "af04b12158be4317b45ce97197b4bf65",
         EventKind::DeviceVotes => "589dbb09c1bd4dec91b1fe0c1ecc11de",
+        EventKind::ClaimGranted => "5edc229de65a4a68b8e300948a2a1bca",
+        EventKind::ClaimEnded => "86d9b3fb5c2b4f4fba8ba58e21f96d96",
         EventKind::ClientHung => "82bc48ee09054fb2b36a073abbb780df",
         EventKind::ClientCutOff => "8601c3cb51424c8aac459be601d17d46",
         EventKind::ClockSet => "1d32593e0700429d8f6d83808808a62b",

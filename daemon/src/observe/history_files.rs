@@ -12,7 +12,7 @@
 )]
 
 use std::{
-    collections::VecDeque,
+    collections::BTreeMap,
     fs::{self, DirBuilder, File, OpenOptions},
     io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write},
     os::unix::fs::{DirBuilderExt, OpenOptionsExt},
@@ -157,9 +157,12 @@ impl HistoryFiles {
         File::open(&self.directory)?.sync_all()
     }
 
-    /// The rows from `since` on. If there are too many, the oldest are omitted.
+    /// The rows from `since` on. If there are too many, the oldest are omitted: first those
+    /// about locks, which clients cause at will.
     pub(super) fn read(&self, since: Since, bytes_max: usize) -> EventLog {
-        let mut rows = VecDeque::new();
+        // By whether they are about the cluster, and by their position.
+        let mut rows = BTreeMap::new();
+        let mut position = 0_u64;
         let mut bytes = 0;
         let segments = self.segments().unwrap_or_default();
         // If segments were removed, the remaining ones cover the range only if they contain an
@@ -193,17 +196,20 @@ impl HistoryFiles {
                     continue;
                 }
                 bytes += row.len();
-                rows.push_back(row);
+                position += 1;
+                rows.insert((!is_about_claim(&row), position), row);
                 while bytes > bytes_max
-                    && let Some(oldest) = rows.pop_front()
+                    && let Some((_, oldest)) = rows.pop_first()
                 {
                     bytes -= oldest.len();
                     is_long = true;
                 }
             }
         }
+        let mut rows = Vec::from_iter(rows);
+        rows.sort_by_key(|((_, position), _)| *position);
         EventLog {
-            rows: rows.into_iter().flatten().collect(),
+            rows: rows.into_iter().flat_map(|(_, row)| row).collect(),
             is_cut: is_late || is_long,
         }
     }
@@ -297,6 +303,11 @@ fn whole_rows(rows: &str, bytes_max: usize) -> &str {
         .or_else(first)
         .and_then(|end| rows.get(..end))
         .unwrap_or(rows)
+}
+
+/// No text in a row can match, because JSON escapes its quotes.
+fn is_about_claim(row: &[u8]) -> bool {
+    str::from_utf8(row).is_ok_and(|row| row.contains(r#""kind":"claim_"#))
 }
 
 fn ends_with_line_feed(file: &mut File) -> io::Result<bool> {

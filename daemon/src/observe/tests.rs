@@ -170,6 +170,15 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
             uid: 0,
             unread_ms: 5_000,
         }),
+        NodeEvent::ClaimGranted {
+            holder: holder(),
+            omitted: 0,
+        },
+        NodeEvent::ClaimEnded {
+            holder: holder(),
+            cause: api::ClaimEnd::NodeLeft,
+            omitted: 3,
+        },
         NodeEvent::ClockSet { by_ms: -5_000 },
         NodeEvent::Reloaded { by: node },
         NodeEvent::ReloadRefused {
@@ -209,6 +218,50 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
         NodeEvent::DiskWorks { files },
         NodeEvent::EventsMissing { count: 3 },
     ]
+}
+
+fn holder() -> api::ClaimHolder {
+    api::ClaimHolder {
+        kind: api::ClaimKind::Election,
+        owner: "root".to_owned(),
+        name: "job".to_owned(),
+        node: 2,
+        pid: 7,
+        token: 9,
+    }
+}
+
+#[test]
+fn events_of_locks_displace_no_others_from_the_state_or_from_an_answer() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut observer =
+        Observer::start(&configure(directory.path(), 2), BootId(7)).expect("a thread");
+    let writer = observer.begin();
+    observer.note_own(&NodeEvent::DeviceVotes);
+    for omitted in 0..200 {
+        observer.note_own(&NodeEvent::ClaimGranted {
+            holder: holder(),
+            omitted,
+        });
+    }
+    observer.note_own(&NodeEvent::Copied);
+    assert_eq!(observer.recent.len(), 2);
+    let log = writer
+        .read(Since::default(), 2_000)
+        .blocking_recv()
+        .expect("an answer");
+    let mut kinds: Vec<_> = log.events().iter().map(Event::kind).collect();
+    kinds.dedup();
+    assert!(log.is_cut);
+    assert_eq!(
+        kinds,
+        [
+            EventKind::Started,
+            EventKind::DeviceVotes,
+            EventKind::ClaimGranted,
+            EventKind::Copied
+        ]
+    );
 }
 
 #[test]

@@ -527,7 +527,8 @@ fn events_that_make_no_sense_cause_no_panic() {
                 "waited_ms": lasted, "lasted_ms": lasted, "limit_ms": lasted, "rtt_ms": lasted,
                 "wait_ms": lasted, "rotation_ms": lasted, "slowest": other,
                 "lost_percent": { "from": u32::MAX, "to": 0 }, "before_bytes": usize::MAX,
-                "fault": { "kind": cause, "nodes": nodes },
+                "fault": { "kind": cause, "nodes": nodes }, "omitted": lasted,
+                "holder": { "kind": "lock", "owner": "", "name": "", "node": about, "pid": 0, "token": time },
             });
             let row = cluster.add(node, 0.0, event(kind, fields));
             row.monotonic_ms = time;

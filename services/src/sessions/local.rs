@@ -3,12 +3,14 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use api::{
-    ClaimRequest, ClientProcess, Error, ErrorKind, Right, SessionCounts, SessionEvent, check_name,
+    ClaimEnd, ClaimRequest, ClientProcess, Error, ErrorKind, Right, SessionCounts, SessionEvent,
+    check_name,
 };
 use protocol::Instant;
 
 use super::{
     claim::{ClaimKey, ClaimTerms, OrderedClaim, check_timeout, validity},
+    holder_log::HolderChange,
     message::SessionMessage,
     quota::{Account, ClaimQuota},
 };
@@ -28,6 +30,8 @@ pub(super) struct LocalSessions {
     next_check: Option<Instant>,
     granted: u64,
     lost: u64,
+    /// What the present input has changed, for the history.
+    changes: Vec<HolderChange>,
 }
 
 #[derive(Debug)]
@@ -53,6 +57,7 @@ struct LocalClaim {
     id: u64,
     account: Account,
     terms: Arc<ClaimTerms>,
+    claimed: Instant,
     state: LocalState,
     /// It waits for the ring, but for no other claim: `wait_ms` is 0.
     is_attempt: bool,
@@ -67,6 +72,7 @@ enum LocalState {
     /// The client may rely on it until then, even if the daemon ends its session.
     Held {
         until: Instant,
+        token: u64,
     },
     Registered,
     /// The release is sent.
@@ -156,6 +162,7 @@ impl LocalSessions {
             id: request.id,
             account: session.account,
             terms: Arc::clone(&terms),
+            claimed: now,
             state: LocalState::Waiting { until },
             is_attempt: request.wait_ms == Some(0),
         };
@@ -178,7 +185,15 @@ impl LocalSessions {
         self.sessions.get(&session)?.claims.get(&id).copied()
     }
 
-    pub(super) fn release(&mut self, number: u64, out: &mut Outbox) {
+    /// The client releases a claim, or closes its connection.
+    pub(super) fn give_up(&mut self, now: Instant, number: u64, cause: ClaimEnd, out: &mut Outbox) {
+        let is_late =
+            matches!(self.claims[&number].state, LocalState::Held { until, .. } if until <= now);
+        self.note_end(number, if is_late { ClaimEnd::TimedOut } else { cause });
+        self.release(number, out);
+    }
+
+    fn release(&mut self, number: u64, out: &mut Outbox) {
         if let Some(claim) = self.claims.get_mut(&number)
             && claim.state != LocalState::Ending
         {
@@ -195,16 +210,23 @@ impl LocalSessions {
     }
 
     /// The client has closed its connection, so it relies on nothing.
-    pub(super) fn close(&mut self, id: SessionId, out: &mut Outbox) {
-        if let Some(session) = self.sessions.remove(&id) {
-            for number in session.claims.into_values() {
-                self.release(number, out);
-            }
+    pub(super) fn close(&mut self, now: Instant, id: SessionId, out: &mut Outbox) {
+        for number in self.numbers_of(id) {
+            self.give_up(now, number, ClaimEnd::Closed, out);
         }
+        self.sessions.remove(&id);
+    }
+
+    fn numbers_of(&self, id: SessionId) -> Vec<u64> {
+        let session = self.sessions.get(&id).into_iter();
+        session.flat_map(|it| it.claims.values().copied()).collect()
     }
 
     /// The daemon ends a session. Its client may not know yet, so holders keep their deadlines.
-    pub(super) fn abort(&mut self, id: SessionId, error: Error, out: &mut Outbox) {
+    pub(super) fn abort(&mut self, id: SessionId, error: Error, cause: ClaimEnd, out: &mut Outbox) {
+        for number in self.numbers_of(id) {
+            self.note_end(number, cause);
+        }
         let Some(session) = self.sessions.remove(&id) else {
             return;
         };
@@ -239,13 +261,13 @@ impl LocalSessions {
         for number in session.claims.values() {
             match self.claims.get_mut(number).map(|claim| &mut claim.state) {
                 // The other nodes may have handed it on.
-                Some(LocalState::Held { until }) if *until <= now => overdue.push(*number),
-                Some(LocalState::Held { until }) => *until = deadline,
+                Some(LocalState::Held { until, .. }) if *until <= now => overdue.push(*number),
+                Some(LocalState::Held { until, .. }) => *until = deadline,
                 _ => {}
             }
         }
         for number in overdue {
-            self.lose(number, missed_deadline(), out);
+            self.lose(number, missed_deadline(), ClaimEnd::TimedOut, out);
         }
         out.effect(Effect::Session(id, SessionEvent::Renewed { stamp }));
     }
@@ -266,15 +288,16 @@ impl LocalSessions {
         }
         let until = self.sessions[&claim.session].deadline();
         if token.is_some() && until <= now {
-            return self.lose(number, missed_deadline(), out);
+            return self.lose(number, missed_deadline(), ClaimEnd::TimedOut, out);
         }
         let event = SessionEvent::Granted {
             id: claim.id,
             token,
         };
         out.effect(Effect::Session(claim.session, event));
-        if token.is_some() {
-            claim.state = LocalState::Held { until };
+        if let Some(token) = token {
+            claim.state = LocalState::Held { until, token };
+            self.changes.push(claim.change(token, None));
             self.granted += 1;
             self.check_at(until);
         } else {
@@ -298,7 +321,29 @@ impl LocalSessions {
         self.release(number, out);
     }
 
-    pub(super) fn lose(&mut self, number: u64, error: Error, out: &mut Outbox) {
+    /// Notes the end of a claim for the history, if it is held. That of an aborted session is noted
+    /// already.
+    fn note_end(&mut self, number: u64, mut cause: ClaimEnd) {
+        let claim = &self.claims[&number];
+        if let LocalState::Held { token, .. } = claim.state
+            && let Some(session) = self.sessions.get(&claim.session)
+        {
+            // A client whose renewals get no answer gives up by itself, just before its deadline.
+            if session.unconfirmed.is_some()
+                && (cause.is_voluntary() || cause == ClaimEnd::TimedOut)
+            {
+                cause = ClaimEnd::Unconfirmed;
+            }
+            self.changes.push(claim.change(token, Some(cause)));
+        }
+    }
+
+    pub(super) fn take_changes(&mut self) -> Vec<HolderChange> {
+        std::mem::take(&mut self.changes)
+    }
+
+    pub(super) fn lose(&mut self, number: u64, error: Error, cause: ClaimEnd, out: &mut Outbox) {
+        self.note_end(number, cause);
         self.lost += 1;
         self.tell_end(number, |id| SessionEvent::Lost { id, error }, out);
         self.release(number, out);
@@ -345,12 +390,19 @@ impl LocalSessions {
                 .map_or(now, |it| it.expires);
             match claim.state {
                 LocalState::Ending => {}
-                LocalState::Held { until } if until > now => self.check_at(until),
-                LocalState::Held { .. } => self.lose(number, missed_deadline(), out),
+                LocalState::Held { until, .. } if until > now => self.check_at(until),
+                LocalState::Held { .. } => {
+                    self.lose(number, missed_deadline(), ClaimEnd::TimedOut, out);
+                }
                 LocalState::Waiting { until } if until <= now => impatient.push(number),
                 _ if expires <= now => {
                     let text = "the session has timed out: the client has not renewed it";
-                    self.lose(number, Error::new(ErrorKind::Failed, text), out);
+                    self.lose(
+                        number,
+                        Error::new(ErrorKind::Failed, text),
+                        ClaimEnd::TimedOut,
+                        out,
+                    );
                 }
                 LocalState::Waiting { until } => self.check_at(until.min(expires)),
                 LocalState::Registered => self.check_at(expires),
@@ -408,6 +460,17 @@ impl LocalSessions {
             }
         }
         counts
+    }
+}
+
+impl LocalClaim {
+    fn change(&self, token: u64, end: Option<ClaimEnd>) -> HolderChange {
+        HolderChange {
+            terms: Arc::clone(&self.terms),
+            token,
+            claimed: self.claimed,
+            end,
+        }
     }
 }
 

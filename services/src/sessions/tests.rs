@@ -121,3 +121,40 @@ fn a_user_exhausts_only_its_own_quota_and_no_users_exhaust_that_of_root() {
     quota.give_back(Account::User(1), 1_024);
     assert_eq!(quota.take(Account::User(6), 1_024), Ok(()));
 }
+
+#[test]
+fn busy_locks_fill_neither_the_history_nor_the_allowance_of_others() {
+    let mut log = HolderLog::default();
+    let mut admit = |second, owner: &str, name: u64, end| {
+        let now = Instant::ZERO + Duration::from_secs(second);
+        let mut terms = holder(1, name).terms;
+        let key = &mut Arc::make_mut(&mut terms).key;
+        (key.kind, key.owner) = (ClaimKind::Lock, owner.to_owned());
+        log.admit(
+            now,
+            member(1).node,
+            &HolderChange {
+                terms,
+                token: 1,
+                claimed: now,
+                end,
+            },
+        )
+    };
+    assert_eq!(
+        (0..100).filter_map(|_| admit(0, "app", 0, None)).count(),
+        16
+    );
+    assert!(matches!(
+        admit(0, "app", 1, None),
+        Some(api::NodeEvent::ClaimGranted { omitted: 84, .. })
+    ));
+    let day = 86_400;
+    let recorded = (0..=day)
+        .filter_map(|second| admit(second, "app", second, None))
+        .count();
+    assert_eq!(17 + recorded, 64 + 144);
+    assert!(admit(day, "app", 0, None).is_none());
+    assert!(admit(day, "app", 0, Some(ClaimEnd::TimedOut)).is_some());
+    assert!(admit(day, "root", 0, None).is_some());
+}

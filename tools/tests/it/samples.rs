@@ -261,6 +261,7 @@ fn answers_of_earlier_releases_are_read() {
     check_words("api/event-kinds", EventKind::ALL);
     check_words("api/causes/arbiter-loss", api::ArbiterLoss::ALL);
     check_words("api/causes/socket-fault", api::SocketFault::ALL);
+    check_words("api/causes/claim-end", api::ClaimEnd::ALL);
     check_words("api/causes/device-loss", api::DeviceLoss::ALL);
     check_words("api/causes/network-fault-kind", api::NetworkFaultKind::ALL);
     check_words("api/causes/peer-loss", api::PeerLoss::ALL);

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use api::{Command, ErrorKind};
+use api::{ClaimEnd, Command, ErrorKind, NodeEvent};
 use sim::{
     history::End,
     sessions::{self, Process, Run, Shape},
@@ -246,4 +246,40 @@ fn a_claim_that_does_not_queue_outlasts_a_stall_of_the_ring() {
     let took = run.run_until(60 * SECOND, |run| holds(run, 0));
     assert_eq!(run.processes[0].refusal, None);
     assert!(took > Some(4 * SECOND), "{took:?}");
+}
+
+#[test]
+fn the_history_says_why_a_lock_has_moved_and_where() {
+    use ClaimEnd::{Closed, DaemonStopped, NodeLeft, TimedOut, Unconfirmed};
+    type Case = (fn(&mut Run), &'static [ClaimEnd]);
+    let cases: [Case; 5] = [
+        (|run| run.processes[0].kill(&mut run.world), &[Closed]),
+        (
+            |run| run.processes[0].frozen_until = run.world.now() + FOREVER,
+            &[TimedOut],
+        ),
+        (
+            |run| run.world.cut(["a"], ["b", "c"]),
+            &[Unconfirmed, NodeLeft],
+        ),
+        (|run| run.world.leave_node(0), &[DaemonStopped, NodeLeft]),
+        (|run| run.world.power_off(0), &[NodeLeft]),
+    ];
+    for (fault, expected) in cases {
+        let mut run = queued(&[0, 1]);
+        run.world.node_events = Some(Vec::new());
+        fault(&mut run);
+        run.run_for(15 * SECOND);
+        let (mut causes, mut successors) = (Vec::new(), Vec::new());
+        for (.., event) in run.world.node_events.take().expect("they are recorded") {
+            match event {
+                NodeEvent::ClaimEnded { cause, .. } => causes.push(cause),
+                NodeEvent::ClaimGranted { holder, .. } => successors.push(holder.token),
+                _ => {}
+            }
+        }
+        causes.dedup();
+        assert_eq!(causes, expected);
+        assert_eq!(successors, [run.processes[1].tenures[0].token]);
+    }
 }
