@@ -2,7 +2,11 @@
 //!
 //! The simulator and the lab record the same types. Times are nanoseconds on one clock.
 
+mod waiters;
+
 use stateright::semantics::{ConsistencyTester as _, LinearizabilityTester, SequentialSpec};
+
+pub use self::waiters::{QueuedClaim, WaiterOrder};
 
 /// The time for which a client has believed that it holds the lock.
 #[derive(Clone, Copy, Debug)]

@@ -41,6 +41,22 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
             name: "histories of locks",
             run: locks_have_one_holder,
         }],
+        M::FirstClockCounts => vec![Probe::Scenario {
+            name: "restore with one clock",
+            run: sim::sessions::clocks::restore_with_one_clock,
+        }],
+        M::TokensOutrunClocks => vec![Probe::Scenario {
+            name: "frequent reservations",
+            run: sim::sessions::clocks::frequent_reservations,
+        }],
+        M::TicketsRestart => vec![Probe::Scenario {
+            name: "waiters of an absent node",
+            run: sim::sessions::clocks::waiters_of_an_absent_node,
+        }],
+        M::TicketsIgnoreClocks => vec![Probe::Scenario {
+            name: "waiters on both sides",
+            run: sim::sessions::clocks::waiters_on_both_sides,
+        }],
         M::HolderWaitRestarts => vec![Probe::Scenario {
             name: "a crash loop",
             run: sim::sessions::crash_loop,
@@ -284,7 +300,7 @@ pub(crate) const NOT_WRITTEN: &[&str] =
 
 fn locks_have_one_holder() {
     for seed in 0..350 {
-        if let Err(story) = sim::sessions::play(seed) {
+        if let Err(story) = sim::sessions::play(seed, sim::sessions::Clocks::Unset) {
             panic!("locks: seed {seed}: {story}");
         }
     }

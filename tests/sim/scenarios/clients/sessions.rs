@@ -7,7 +7,7 @@ use std::time::Duration;
 use api::{ClaimEnd, Command, ErrorKind, NodeEvent};
 use sim::{
     history::End,
-    sessions::{self, Process, Run, Shape},
+    sessions::{self, Clocks, Process, Run, Shape},
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -20,9 +20,17 @@ fn random_histories_are_linearizable_and_make_progress() {
         |name, default| std::env::var(name).map_or(default, |it| it.parse().expect("a number"));
     let (from, seeds): (u64, u64) = (number("FROM", 0), number("SEEDS", 70));
     let (mut holders, mut losses, mut failures) = (0, 0, Vec::new());
+    let mut disasters = 0;
     for seed in from..from + seeds {
-        match sessions::play(seed) {
+        // The period shares no factor with those by which `play` chooses the cluster.
+        let clocks = match seed % 9 {
+            0 | 3 => Clocks::Unset,
+            6 => Clocks::Wrong,
+            _ => Clocks::Right,
+        };
+        match sessions::play(seed, clocks) {
             Ok(run) => {
+                disasters += run.disasters;
                 holders += run.grants().iter().sum::<usize>();
                 losses += run.processes.iter().map(|it| it.losses).sum::<usize>();
             }
@@ -30,7 +38,7 @@ fn random_histories_are_linearizable_and_make_progress() {
         }
     }
     println!(
-        "{seeds} seeds, {} failed: {holders} holders, {losses} lost the lock",
+        "{seeds} seeds, {} failed: {holders} holders, {losses} lost the lock, {disasters} disasters",
         failures.len()
     );
     assert!(
@@ -282,4 +290,24 @@ fn the_history_says_why_a_lock_has_moved_and_where() {
         assert_eq!(causes, expected);
         assert_eq!(successors, [run.processes[1].tenures[0].token]);
     }
+}
+
+#[test]
+fn one_right_clock_keeps_tokens_growing_after_a_restore() {
+    sessions::clocks::restore_with_one_clock();
+}
+
+#[test]
+fn reservations_of_one_ring_skip_no_tokens() {
+    sessions::clocks::frequent_reservations();
+}
+
+#[test]
+fn waiters_of_an_absent_node_keep_their_places_without_a_clock() {
+    sessions::clocks::waiters_of_an_absent_node();
+}
+
+#[test]
+fn waiters_of_two_partitions_are_merged_by_the_times_of_their_claims() {
+    sessions::clocks::waiters_on_both_sides();
 }

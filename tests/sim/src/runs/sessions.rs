@@ -1,17 +1,22 @@
 //! Locks and the registry under faults, as clients see them.
 //!
-//! The whole history of each lock goes to the external checker. Nothing is forced or reset, and a
-//! client whose node has quorum must make progress, also while a fault lasts.
+//! The whole history of each lock goes to the external checker. A client whose node has quorum must
+//! make progress, also while a fault lasts. Runs with right clocks also draw force, lost disks and
+//! restores. The others show that nothing else depends on a clock.
 
+pub mod clocks;
+mod disasters;
 mod process;
+mod queues;
 mod voters;
 
 use std::time::Duration;
 
-use api::ClaimKind;
-use services::executive::CommandId;
+use api::{ClaimKind, ClaimQuery};
+use services::executive::{CommandId, OrderedClaim};
 
 pub use self::process::Process;
+use self::queues::QueueWatch;
 use crate::{
     arbitration::{self, cut_arbiter},
     files::ConfigFile,
@@ -37,6 +42,19 @@ pub enum Shape {
     Changing,
 }
 
+/// What the wall clocks of a run show.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Clocks {
+    /// The true time, within 20 ms.
+    Right,
+    /// Each fault sets one of them, by up to a day or back to 1970.
+    Wrong,
+    /// Always 1970.
+    Unset,
+}
+
+const CLOCK_ERROR: Duration = Duration::from_millis(20);
+
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 const LOCKS: [&str; 2] = ["x", "y"];
 
@@ -46,6 +64,12 @@ pub struct Run {
     pub world: World,
     /// The clients.
     pub processes: Vec<Process>,
+    /// How often it was forced or restored, or has lost a disk.
+    pub disasters: usize,
+    /// One for each of [`LOCKS`].
+    queues: [QueueWatch; 2],
+    /// The first fault in the order of waiters.
+    disorder: Option<String>,
     shape: Shape,
     /// Additions without an outcome: the command, its node, the new node, and the file.
     joining: Vec<(CommandId, usize, usize, ConfigFile)>,
@@ -56,7 +80,7 @@ pub struct Run {
 ///
 /// # Errors
 /// What was wrong.
-pub fn play(seed: u64) -> Result<Run, String> {
+pub fn play(seed: u64, clocks: Clocks) -> Result<Run, String> {
     let (shape, sizes) = match seed % 7 {
         0 | 1 => (Shape::Fixed, [3, 3, 2, 4, 5]),
         2 => (Shape::Shrinking, [3, 4, 5, 4, 5]),
@@ -66,6 +90,9 @@ pub fn play(seed: u64) -> Result<Run, String> {
     };
     let nodes = sizes[(seed % 5) as usize];
     let mut run = Run::new(seed, shape, nodes);
+    if clocks == Clocks::Right {
+        run.set_clocks_right();
+    }
     for index in 0..nodes + run.rng.index(4) {
         let name = *run.rng.pick(&["x", "x", "y"]);
         let timeout_ms = *run.rng.pick(&[1_000, 2_500, 8_000]);
@@ -79,6 +106,14 @@ pub fn play(seed: u64) -> Result<Run, String> {
             let node = run.rng.index(NAMES.len());
             run.propose(node);
             run.run_a_while();
+        }
+        match clocks {
+            Clocks::Right if shape != Shape::Changing && run.rng.chance(150) => {
+                run.disasters += 1;
+                run.strike_disaster()?;
+            }
+            Clocks::Wrong => run.strike_clock(),
+            _ => {}
         }
         run.strike();
         run.run_a_while();
@@ -219,6 +254,9 @@ impl Run {
         Self {
             world,
             processes: Vec::new(),
+            disasters: 0,
+            queues: Default::default(),
+            disorder: None,
             shape,
             joining: Vec::new(),
             rng,
@@ -239,9 +277,10 @@ impl Run {
         let start = self.world.now();
         while self.world.now() < start + limit {
             self.join_added();
-            for process in &mut self.processes {
-                if process.wakes_at() <= self.world.now() {
-                    process.run(&mut self.world);
+            for index in 0..self.processes.len() {
+                if self.processes[index].wakes_at() <= self.world.now() {
+                    self.observe_queue(index);
+                    self.processes[index].run(&mut self.world);
                 }
             }
             if is_done(self) {
@@ -259,6 +298,51 @@ impl Run {
             }
         }
         None
+    }
+
+    /// Judges the queue of a client's lock, as its node lists it.
+    fn observe_queue(&mut self, index: usize) {
+        let Process { node, name, .. } = self.processes[index];
+        let Some(list) = self.world.claims(node) else {
+            return;
+        };
+        let query = ClaimQuery {
+            kind: Some(ClaimKind::Lock),
+            name: Some(name.to_owned()),
+            ..ClaimQuery::default()
+        };
+        let claims = list
+            .claims
+            .iter()
+            .filter(|claim| claim.matches(&query))
+            .map(OrderedClaim::describe);
+        let lock = LOCKS
+            .iter()
+            .position(|lock| *lock == name)
+            .expect("a known lock");
+        if let Err(story) =
+            self.queues[lock].observe(self.world.now(), &self.world.nodes()[node], claims)
+        {
+            self.disorder.get_or_insert(story);
+        }
+    }
+
+    fn set_clocks_right(&mut self) {
+        for node in 0..self.world.nodes().len() {
+            // Tickets can be a few microseconds ahead of the clocks.
+            let error = self.rng.duration(Duration::ZERO..CLOCK_ERROR * 9 / 10);
+            self.world.set_wall_clock(node, WallClock::Ahead(error));
+        }
+        for queue in &mut self.queues {
+            queue.order.clock_error = CLOCK_ERROR.as_nanos().try_into().ok();
+        }
+    }
+
+    fn strike_clock(&mut self) {
+        let node = self.rng.index(self.world.nodes().len());
+        let error = Duration::from_secs(self.rng.below(86_400));
+        let clock = *self.rng.pick(&[WallClock::Unset, WallClock::Ahead(error)]);
+        self.world.set_wall_clock(node, clock);
     }
 
     fn run_a_while(&mut self) {
@@ -456,7 +540,7 @@ impl Run {
     /// Gives the history of each lock to the checker.
     ///
     /// # Errors
-    /// Two holders overlap, or a token does not grow.
+    /// Two holders overlap, a token does not grow, or waiters were out of order.
     pub fn check_histories(&self) -> Result<(), String> {
         for name in LOCKS {
             let holders = self.processes.iter().filter(|process| process.name == name);
@@ -465,6 +549,6 @@ impl Run {
                 .collect();
             histories::check_lock(&tenures)?;
         }
-        Ok(())
+        self.disorder.clone().map_or(Ok(()), Err)
     }
 }

@@ -8,7 +8,7 @@ use std::{collections::VecDeque, time::Duration};
 use api::{
     ClaimKind, ClaimRequest, ClientProcess, Error, SessionEvent, SessionQuery, SessionRequest,
 };
-use histories::Tenure;
+use histories::{QueuedClaim, Tenure};
 use protocol::Instant;
 use services::executive::{SessionId, SessionInput, SessionOpening};
 
@@ -246,12 +246,21 @@ impl Process {
         }
     }
 
+    /// Its machine is off, so it does not even work until the deadline of a lock that it has lost.
+    pub(super) fn lose_power(&mut self, world: &mut World) {
+        self.kill(world);
+        if let Some(tenure) = self.tenures.last_mut() {
+            tenure.end = tenure.end.min(world.now().as_nanos());
+        }
+    }
+
     fn claim(&self, world: &mut World, id: u64, kind: ClaimKind, wait_ms: Option<u64>) {
+        let session = self.connection.map_or(0, |connection| connection.id.0);
         let request = ClaimRequest {
             id,
             kind,
             name: self.name.to_owned(),
-            value: String::new(),
+            value: QueuedClaim::value(session, world.now().as_nanos()),
             wait_ms,
         };
         self.send(world, SessionRequest::Claim(request));
