@@ -470,6 +470,16 @@ impl Node {
         self.daemon().signal(Signal::CONT);
     }
 
+    /// Empties the state directory, as on a new machine. The daemon must not run.
+    pub fn lose_state(&self) {
+        for entry in fs::read_dir(self.state()).expect("a state directory") {
+            let path = entry.expect("an entry").path();
+            fs::remove_file(&path)
+                .or_else(|_| fs::remove_dir_all(&path))
+                .expect("remove it");
+        }
+    }
+
     /// Mounts a small file system on the state directory. Call this before the daemon's start.
     pub fn put_state_on_tmpfs(&mut self) {
         run(Command::new("mount")

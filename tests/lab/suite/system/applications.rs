@@ -8,6 +8,8 @@ mod control;
 mod evs;
 mod examples;
 mod jobs;
+mod lock_promises;
+mod lock_queue;
 mod lookups;
 mod order;
 mod sessions;
@@ -22,6 +24,7 @@ pub(crate) fn tests() -> Vec<Test> {
         examples::tests(),
         jobs::tests(),
         lookups::tests(),
+        lock_promises::tests(),
         order::tests(),
         sessions::tests(),
         tutorial::tests(),

@@ -1,7 +1,8 @@
 //! Locks, elections and the registry on three real daemons.
 //!
 //! In the test with faults, `SESSIONS_SECONDS` sets the duration (one fault of each kind at
-//! least), and `SESSIONS_SEED` the faults.
+//! least), and `SESSIONS_SEED` the faults. `SESSIONS_CLIENTS` sets the clients of each node: with
+//! 5, several runs fit on a small machine.
 
 use std::{
     env, fs,
@@ -26,6 +27,8 @@ use lab::{
     system_tests,
 };
 use rustix::process::{Pid, Signal, kill_process};
+
+use super::{lock_promises::force, lock_queue::QueueJudge};
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     system_tests![
@@ -529,6 +532,7 @@ struct Client {
 struct Run {
     cluster: Cluster,
     clients: Vec<Client>,
+    clients_per_node: u64,
     random: fastrand::Rng,
 
     tenures: Vec<Tenure>,
@@ -536,26 +540,28 @@ struct Run {
 }
 
 fn histories_of_100_contenders_are_linearizable() {
-    let number = |name| {
+    let number = |name, default| {
         env::var(name)
             .ok()
             .and_then(|text| text.parse().ok())
-            .unwrap_or(1)
+            .unwrap_or(default)
     };
-    let (seconds, seed) = (number("SESSIONS_SECONDS"), number("SESSIONS_SEED"));
+    let (seconds, seed) = (number("SESSIONS_SECONDS", 1), number("SESSIONS_SEED", 1));
     let random = fastrand::Rng::with_seed(seed);
     let mut run = Run {
         cluster: cluster(),
         clients: Vec::new(),
+        clients_per_node: number("SESSIONS_CLIENTS", 34),
         random,
 
         tenures: Vec::new(),
         losses: 0,
     };
-    for index in 0..102 {
-        run.start(index % 3 + 1);
+    for _ in 0..run.clients_per_node {
+        (1..=3).for_each(|node| run.start(node));
     }
     run.await_progress();
+    let judge = QueueJudge::start(&run.cluster, "history");
     let (begin, mut faults) = (Instant::now(), 0);
     while faults < KINDS || begin.elapsed().as_secs() < seconds {
         let kind = if faults < KINDS {
@@ -571,17 +577,19 @@ fn histories_of_100_contenders_are_linearizable() {
     while let Some(client) = run.clients.pop() {
         run.kill(client);
     }
+    let pairs = judge.finish();
     println!(
-        "{faults} faults; {} holders, {} lost the lock",
+        "{faults} faults; {} holders, {} lost the lock; {pairs} pairs of waiters in order",
         run.tenures.len(),
         run.losses
     );
     let verdict = histories::check_lock(&run.tenures);
     verdict.unwrap_or_else(|story| panic!("seed {seed}: {story}"));
     assert!(run.losses > 0, "no fault has hit a holder");
+    assert!(pairs > 0, "no waiters were seen");
 }
 
-const KINDS: u32 = 7;
+const KINDS: u32 = 10;
 
 impl Run {
     /// While this file exists, a holder on the node does not release the lock.
@@ -667,7 +675,10 @@ impl Run {
             4 => {
                 // The holder and ten others are frozen. All the rest must be served meanwhile.
                 let mut frozen = vec![self.clients.remove(holder)];
-                frozen.extend((0..10).map(|_| self.clients.remove(self.random.usize(..90))));
+                for _ in 0..10 {
+                    let index = self.random.usize(..self.clients.len());
+                    frozen.push(self.clients.remove(index));
+                }
                 frozen
                     .iter_mut()
                     .for_each(|it| it.program.process().signal(Signal::STOP));
@@ -686,6 +697,12 @@ impl Run {
                     self.cluster.start_node(node);
                 }
             }
+            6 => self.replace_machines(&[node]),
+            7 => self.replace_machines(&[1, 2, 3]),
+            8 => {
+                fs::remove_file(Self::mark(node)).expect("remove a file");
+                return self.force_stale_node(node);
+            }
             _ => {
                 fs::remove_file(Self::mark(node)).expect("remove a file");
                 self.cluster.network().lose(self.random.u8(1..=20));
@@ -694,6 +711,51 @@ impl Run {
             }
         }
         fs::remove_file(Self::mark(node)).expect("remove a file");
+    }
+
+    /// Ends a daemon with its clients, as a power loss does.
+    fn switch_off(&mut self, node: NodeNumber) {
+        self.cluster.node_mut(node).kill();
+        while let Some(index) = self.clients.iter().position(|client| client.node == node) {
+            let client = self.clients.remove(index);
+            self.kill(client);
+        }
+    }
+
+    fn switch_on(&mut self, node: NodeNumber) {
+        self.cluster.start_node(node);
+        self.cluster.node_mut(node).wait_ready();
+        (0..self.clients_per_node).for_each(|_| self.start(node));
+    }
+
+    /// These nodes lose their disks. If all do, that is a restore from a backup.
+    fn replace_machines(&mut self, nodes: &[NodeNumber]) {
+        for &node in nodes {
+            self.switch_off(node);
+            self.cluster.node(node).lose_state();
+        }
+        nodes.iter().for_each(|node| self.switch_on(*node));
+        self.cluster.wait_ring(&[1, 2, 3]);
+    }
+
+    /// A node misses the grants of the others, and is forced when those are off.
+    fn force_stale_node(&mut self, node: NodeNumber) {
+        let others = [node % 3 + 1, (node + 1) % 3 + 1];
+        self.switch_off(node);
+        self.await_progress();
+        for other in others {
+            self.switch_off(other);
+        }
+        self.switch_on(node);
+        force(&self.cluster, node);
+        self.await_progress();
+        // Together, they could form a second partition with quorum.
+        let mut members = vec![node];
+        for other in others {
+            self.switch_on(other);
+            members.push(other);
+            self.cluster.wait_ring(&members);
+        }
     }
 
     /// Kills a client, and takes its history.
