@@ -354,6 +354,10 @@ impl Sessions {
             .iter()
             .filter(|claim| claim.id.member == self.this)
         {
+            // Its release is on the way. As a waiter, this former holder would head the queue.
+            if claim.token.is_some() && self.local.is_ending(claim.id.number) {
+                continue;
+            }
             let mut claim = claim.clone();
             // Other members may have missed a grant that the client was not told, and gone on.
             if claim.token.is_some() && !self.local.is_held(claim.id.number) {

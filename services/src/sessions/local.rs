@@ -440,6 +440,11 @@ impl LocalSessions {
         claim.is_some_and(|claim| matches!(claim.state, LocalState::Held { .. }))
     }
 
+    pub(super) fn is_ending(&self, number: u64) -> bool {
+        let claim = self.claims.get(&number);
+        claim.is_some_and(|claim| claim.state == LocalState::Ending)
+    }
+
     pub(super) fn key_of(&self, number: u64) -> &ClaimKey {
         &self.claims[&number].terms.key
     }

@@ -311,3 +311,10 @@ fn waiters_of_an_absent_node_keep_their_places_without_a_clock() {
 fn waiters_of_two_partitions_are_merged_by_the_times_of_their_claims() {
     sessions::clocks::waiters_on_both_sides();
 }
+
+#[test]
+fn a_holder_that_releases_during_a_change_of_membership_is_not_queued_again() {
+    for seed in [977, 1327] {
+        assert_eq!(sessions::play(seed, Clocks::Right).err(), None);
+    }
+}
