@@ -151,6 +151,14 @@ impl Supervisor {
         self.ending.is_some()
     }
 
+    /// Ends this process by SIGINT if it has got that signal, and the command has died of it. A shell
+    /// stops its script at Ctrl-C only if the job ends in that way, whatever its exit status.
+    pub(super) fn pass_on_interrupt(&self, code: u8) {
+        if self.ending == Some(Signal::INT) && i32::from(code) == 128 + SIGINT {
+            drop(signal_hook::low_level::emulate_default_handler(SIGINT));
+        }
+    }
+
     /// Whether any descendant was left at the last [`Self::wait`].
     pub(super) fn has_children(&self) -> bool {
         self.has_children

@@ -70,7 +70,8 @@ fn a_command_can_use_the_terminal() {
     let mut terminal = shell(
         &cluster,
         1,
-        "PS1= TERM=dumb exec script -qc 'bash --norc --noediting' /dev/null",
+        // A test run in the background of a script inherits an ignored SIGINT.
+        "PS1= TERM=dumb exec env --default-signal script -qc 'bash --norc --noediting' /dev/null",
     );
     terminal.say(example("terminal"));
     terminal.wait_line("Which version?");
@@ -85,7 +86,11 @@ fn a_command_can_use_the_terminal() {
     type_until(&format!("{job}\none"), "got:one");
     let [ctrl_c, ctrl_z] = ["\x03", "\x1a"];
     type_until(ctrl_z, "Stopped");
-    type_until("fg; echo status $?\ntwo", "got:two");
+    type_until("PS1='status $?\\n'; fg\ntwo", "got:two");
+    type_until(ctrl_c, "status 130");
+
+    // A script must stop, too, and not go on with its next step.
+    type_until(&format!("bash -c '{job}; true'\nthree"), "got:three");
     type_until(ctrl_c, "status 130");
 }
 
