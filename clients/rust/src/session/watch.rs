@@ -1,8 +1,8 @@
 //! Follows a leader, or a part of the registry.
 
-use std::{convert::Infallible, sync::Arc};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use api::{ClaimQuery, Claims, ClaimsUpdate};
+use api::{ClaimKind, ClaimQuery, Claims, ClaimsUpdate};
 use http_body_util::Empty;
 use hyper::Method;
 use tokio::{sync::watch, time::sleep};
@@ -47,6 +47,9 @@ struct Running {
     lists: watch::Receiver<Watched<Claims>>,
     task: Call<Infallible>,
 }
+
+/// Servers try to register again every [`RETRY_INTERVAL`]. This leaves them ten attempts.
+const REGISTRATION_MAX: Duration = Duration::from_secs(1);
 
 impl<T> Watch<T> {
     pub(super) fn new(
@@ -140,13 +143,27 @@ impl Source {
         }
     }
 
+    fn lacks_entries(&self, update: &ClaimsUpdate) -> bool {
+        self.query.kind.is_none_or(|kind| kind == ClaimKind::Entry)
+            && matches!(update, ClaimsUpdate::Known(list) if list.claims.is_empty())
+    }
+
     async fn follow_connection(
         &self,
         lists: &watch::Sender<Watched<Claims>>,
     ) -> Result<Infallible, SessionError> {
         let mut lines = self.ask().await?;
         loop {
-            lists.send_replace(match lines.next_unless_silent(ANSWER_MAX).await? {
+            let mut update = lines.next_unless_silent(ANSWER_MAX).await?;
+            let was_unknown = matches!(&*lists.borrow(), Watched::Unknown(why) if !why.is_empty());
+            if was_unknown && self.lacks_entries(&update) {
+                // After all daemons have restarted, a watch can be back before the servers are.
+                drop(lines);
+                sleep(REGISTRATION_MAX).await;
+                lines = self.ask().await?;
+                update = lines.next_unless_silent(ANSWER_MAX).await?;
+            }
+            lists.send_replace(match update {
                 ClaimsUpdate::Known(list) => Watched::Known(list),
                 ClaimsUpdate::Unknown { error } if ClaimsUpdate::is_temporary(&error) => {
                     Watched::Unknown(error.message)
