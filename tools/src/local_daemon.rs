@@ -41,7 +41,7 @@ pub(crate) const WITHOUT_ADMIN_SOCKET: &str = "the daemon serves its clients, bu
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The minimum timeout for the daemon to answer a connection.
-const ANSWER_MIN: Duration = Duration::from_secs(1);
+pub(crate) const ANSWER_MIN: Duration = Duration::from_secs(1);
 
 impl Daemon {
     /// The same daemon, but with the timeout capped at `seconds`.

@@ -1,7 +1,9 @@
 //! `corosyncctl claims` and `leader`: who holds and waits for what.
 
 use std::{
-    io, thread,
+    io,
+    sync::mpsc,
+    thread,
     time::{Duration, Instant},
 };
 
@@ -16,7 +18,10 @@ use super::{
     print,
     style::{Text, heading, plain},
 };
-use crate::{Failure, local_daemon::Daemon};
+use crate::{
+    Failure,
+    local_daemon::{ANSWER_MIN, Daemon},
+};
 
 #[derive(Args, Debug)]
 pub(crate) struct Options {
@@ -101,10 +106,14 @@ fn open(daemon: &Daemon, owner: Option<String>) -> io::Result<Session> {
 }
 
 /// Repeats a call while the daemon is busy, until the timeout.
-fn ask<T>(daemon: &Daemon, call: impl Fn() -> Call<T>) -> Result<T, Failure> {
+fn ask<T: Send + 'static>(daemon: &Daemon, call: impl Fn() -> Call<T>) -> Result<T, Failure> {
     let start = Instant::now();
     loop {
-        match call().wait() {
+        let (sender, receiver) = mpsc::channel();
+        let attempt = call();
+        thread::spawn(move || drop(sender.send(attempt.wait())));
+        let answer = receiver.recv_timeout(daemon.timeout().max(ANSWER_MIN));
+        match answer.unwrap_or(Err(SessionError::NoAnswer)) {
             Err(SessionError::Refused(error))
                 if error.kind == ErrorKind::Busy && start.elapsed() < daemon.timeout() =>
             {
