@@ -73,6 +73,8 @@ fn running_and_dead_nodes_are_deleted_down_to_the_last() {
     bed.await_condition(1, "pvecm status | grep 'Quorate: *No'");
     bed.run(1, "pvecm expected 1");
     bed.await_health();
+    // pvecm reads quorum from the mode of this link, which the kernel caches for a second.
+    bed.await_condition(1, "! stat -c %A /etc/pve/local | grep ^lr-");
     bed.run(1, "pvecm delnode node2");
     bed.dismiss(2);
     await_votes(&mut bed, 1);
