@@ -486,8 +486,8 @@ fn inline_key(inline: &Setting<String>, report: &mut Report) -> Option<ClusterKe
     }
     inline.warn(
         report,
-        "whoever can read this file knows the cluster key: run `corosyncctl key rotate`, which \
-         writes a key file, and then remove totem.key",
+        "anyone who can read this file knows the cluster key: run `corosyncctl key rotate`, \
+         which writes a key file, and then remove totem.key",
     );
     Some(ClusterKey(inline.value.clone().into_bytes().into()))
 }

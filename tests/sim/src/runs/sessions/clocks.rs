@@ -33,7 +33,7 @@ pub fn restore_with_one_clock() {
     }
 }
 
-/// Clients with ever longer timeouts cause one reservation each, while the clocks stand still.
+/// Clients with ever longer timeouts cause one reservation each, while the clocks are paused.
 ///
 /// # Panics
 /// If that skips tokens, which on fast disks would take them ahead of running clocks.
