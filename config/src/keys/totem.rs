@@ -128,8 +128,9 @@ pub(super) static TOTEM: Section = Section {
             .at_restart(field!(executive.ring.window_size))
             .in_runtime_map(),
         /// Maximum number of frames that one node sends during one visit of the token. At most
-        /// window_size. If both keys have their defaults, the limits grow to at most 960 when the nodes
-        /// are so far apart that a rotation takes more than 8 ms.
+        /// window_size. If both keys have their defaults, and the nodes are so far apart that a
+        /// rotation takes more than 8 ms, this limit grows up to window_size, and both limits count a
+        /// partly filled frame by its size.
         integer("max_messages", 1, 8192, Unit::Frames)
             .or("256")
             .theirs("17")

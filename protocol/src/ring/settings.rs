@@ -59,7 +59,7 @@ pub struct RingSettings {
     pub window_size: u32,
     /// Frames that one node may send in one visit of the token.
     pub max_messages: u32,
-    /// Both limits are defaults, and are raised if the members are far apart.
+    /// Both limits are defaults, so one sender may use the whole window if the members are far apart.
     pub window_grows: bool,
     /// Offer to forward the token before the last frames of a visit (Babay and Amir 2016). It takes
     /// effect if all members of the ring offer it.

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use crate::{
-    ring::order::sort_queue::SPAN_MAX,
+    ring::{
+        common::{FRAME_BYTES_USUAL, weight},
+        order::sort_queue::SPAN_MAX,
+    },
     wire::{Seq, Token},
 };
 
@@ -19,6 +22,8 @@ pub(crate) struct Flow {
 pub(crate) struct FlowLimits {
     pub(crate) window_size: u32,
     pub(crate) max_messages: u32,
+    /// `max_messages` was raised because the members are far apart.
+    is_long_path: bool,
 }
 
 impl FlowLimits {
@@ -34,21 +39,48 @@ impl FlowLimits {
         Self {
             window_size: window.min(most).max(least),
             max_messages,
+            is_long_path: false,
         }
     }
 
-    /// Raises both limits to what a path needs on which a rotation takes this long without load.
+    /// Raises `max_messages` to what a path needs on which a rotation takes this long without load.
     ///
-    /// Higher defaults would do harm on a short path. If it suddenly becomes slow, the ring stalls
-    /// until all frames in flight have arrived.
+    /// The window stays as it is. If a path suddenly becomes slow, the ring stalls until all frames
+    /// in flight have arrived, and the node behind it would lose quorum with many more.
     pub(crate) fn for_rotation(self, rotation: Duration) -> Self {
         let frames = rotation.as_micros() / LONG_PATH_FRAME_TIME.as_micros();
         let frames = u32::try_from(frames)
             .unwrap_or(u32::MAX)
-            .min(LONG_PATH_FRAMES_MAX);
+            .min(self.window_size);
         Self {
-            window_size: self.window_size.max(frames),
+            window_size: self.window_size,
             max_messages: self.max_messages.max(frames),
+            is_long_path: frames > self.max_messages,
+        }
+    }
+
+    /// How many bytes may follow the token, if the ring has sent frames of this weight in the last
+    /// rotation.
+    ///
+    /// They can still be in flight when the next rotation's frames are sent. On a long path, where
+    /// the window is often full, both together must fit it.
+    pub(crate) fn following_bytes_max(self, sent: u32) -> usize {
+        if self.is_long_path {
+            self.window_size.saturating_sub(sent) as usize * FRAME_BYTES_USUAL
+        } else {
+            usize::MAX
+        }
+    }
+
+    /// How many bytes of the window a new frame uses.
+    ///
+    /// On a long path the window limits the throughput, so a frame that is not full counts only
+    /// with its size. It counts at least half, because each frame needs a slot in the sort queues.
+    pub(crate) fn cost(self, frame: &[u8]) -> usize {
+        if self.is_long_path {
+            (frame.len() + PACKET_OVERHEAD_BYTES).max(FRAME_BYTES_USUAL / 2)
+        } else {
+            weight(frame) as usize * FRAME_BYTES_USUAL
         }
     }
 }
@@ -56,9 +88,8 @@ impl FlowLimits {
 /// A long path may carry a frame in this time, which is about 350 Mbit/s.
 const LONG_PATH_FRAME_TIME: Duration = Duration::from_micros(32);
 
-/// So many frames take 12 s at 1 Mbit/s. The ring [waits](super::drain) for that long even with fast
-/// failure detection.
-const LONG_PATH_FRAMES_MAX: u32 = 960;
+/// Roughly what encryption, UDP and IP add to a frame.
+const PACKET_OVERHEAD_BYTES: usize = 80;
 
 /// A visit may send up to this many frames if they begin with a control message or a sync message,
 /// even if the allowance is smaller. The allowance keeps half of the sort queues free, and 128
@@ -83,6 +114,7 @@ impl Flow {
         let FlowLimits {
             window_size,
             max_messages,
+            ..
         } = limits;
         let unstable = token.seq.since(stable);
         let store_room = SPAN_MAX / 2;
@@ -154,6 +186,7 @@ mod tests {
     const LIMITS: FlowLimits = FlowLimits {
         window_size: 50,
         max_messages: 17,
+        is_long_path: false,
     };
 
     fn token(fcc: u32, backlog: u32) -> Token {
@@ -167,6 +200,17 @@ mod tests {
             backlog,
             ..Token::first(ring)
         }
+    }
+
+    #[test]
+    fn only_on_a_long_path_a_frame_counts_by_its_size_but_at_least_half() {
+        let costs = |rotation_ms| {
+            let limits =
+                FlowLimits::new(512, 3, 256).for_rotation(Duration::from_millis(rotation_ms));
+            [60, 1_070, 8_000].map(|bytes| limits.cost(&vec![0; bytes]))
+        };
+        assert_eq!(costs(8), [1_500, 1_500, 9_000]);
+        assert_eq!(costs(9), [750, 1_150, 8_080]);
     }
 
     #[test]

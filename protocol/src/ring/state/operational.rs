@@ -14,7 +14,7 @@ use crate::{
     mutant,
     ring::{
         cause::{GatherCause, Step},
-        common::{Common, FRAME_BYTES_USUAL, Visits, weight},
+        common::{Common, FRAME_BYTES_USUAL, Visits},
         flow::{
             congestion::{Conditions, Congestion},
             pacing::{LastFrame, Pacer, Situation},
@@ -290,7 +290,8 @@ impl Operational {
         fresh_max: u32,
         urgent_max: u32,
     ) -> u32 {
-        let mut fresh = 0;
+        let limits = limits(common, token);
+        let (mut fresh, mut cost) = (0, 0);
         // Each visit may send one new frame, even if retransmissions have filled the congestion
         // window. Otherwise a member that requests every frame again would starve our clients.
         let has_room = |this: &Self| {
@@ -303,7 +304,8 @@ impl Operational {
             let Some(frame) = sequence_next(common, token, before) else {
                 break;
             };
-            fresh += weight(&frame);
+            cost += limits.cost(&frame);
+            fresh = u32::try_from(cost.div_ceil(FRAME_BYTES_USUAL)).unwrap_or(u32::MAX);
             self.congestion.on_sent(frame.len());
             self.batch.push(frame);
         }
@@ -330,7 +332,7 @@ impl Operational {
         self.congestion.on_forwarded(common.now);
         common.timers.disarm(Timer::TokenHold);
         token.token_seq = token.token_seq.saturating_add(1);
-        let precede = self.batch.len() - self.following(common);
+        let precede = self.batch.len() - self.following(common, &token);
         let routing = self.relaying.choose(token.seq, self.batch.len());
         let mut batch = self.batch.drain(..);
         batch
@@ -346,7 +348,7 @@ impl Operational {
 
     /// How many frames of the batch follow the token, so that the next member starts while they are
     /// in flight (Babay and Amir 2016).
-    fn following(&self, common: &Common) -> usize {
+    fn following(&self, common: &Common, token: &Token) -> usize {
         // Without a backlog, there is no throughput to gain. And the next member lowers the aru for
         // frames that follow the token, so a safe message would wait one rotation longer.
         let is_busy = common.packer.has_sendable() && !common.installed.awaits_stability();
@@ -361,9 +363,9 @@ impl Operational {
         // The token does not wait behind these frames, so it cannot measure the delay that they
         // cause. Allow only as many bytes as the previous visit has sent.
         let frame_bytes = self.batch.last().map_or(usize::MAX, Bytes::len);
-        self.batch
-            .len()
-            .min(self.congestion.proven().div_ceil(frame_bytes))
+        let bytes_max = limits(common, token).following_bytes_max(token.fcc);
+        let bytes = self.congestion.proven().min(bytes_max);
+        self.batch.len().min(bytes.div_ceil(frame_bytes))
     }
 
     /// How soon the token is expected back, which decides when and how it is retransmitted.
@@ -608,8 +610,8 @@ fn limits(common: &Common, token: &Token) -> FlowLimits {
         common.installed.members.len(),
         settings.max_messages,
     );
-    // Only the default window grows on a long path. If the ring's window is not ours, another
-    // member was configured with a smaller one, and that limit must hold.
+    // Only the default limits adapt to a long path. If the ring's window is not ours, another member
+    // was configured with a smaller one, and that number of frames must hold.
     if settings.window_grows && window == settings.window_size {
         return limits.for_rotation(token.shortest);
     }

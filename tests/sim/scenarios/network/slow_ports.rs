@@ -11,9 +11,13 @@ use sim::{
 };
 
 fn cluster(seed: Seed, nodes: usize, links: usize) -> World {
+    cluster_with(seed, nodes, links, Timing::of_daemon(nodes))
+}
+
+fn cluster_with(seed: Seed, nodes: usize, links: usize, timing: Timing) -> World {
     let quorum = Some(votes::Options::default());
     let options = Options {
-        timing: Timing::of_daemon(nodes),
+        timing,
         window_size: 512,
         max_messages: 256,
         quorum,
@@ -207,7 +211,7 @@ fn a_long_path_is_filled_and_may_then_become_slow() {
         let mut world = cluster(seed!(), 3, 1);
         let bytes = fill_long_path(&mut world, &NAMES[senders]);
         // 256 frames in a rotation would be 12 MB.
-        assert!(bytes > 27_000_000, "{bytes} bytes in a second");
+        assert!(bytes > 20_000_000, "{bytes} bytes in a second");
         let rings = world.rings_told();
         let slow = Port {
             bits_per_second: 1_000_000,
@@ -221,6 +225,33 @@ fn a_long_path_is_filled_and_may_then_become_slow() {
         assert_eq!(world.most_rings_since(&rings, ["a", "b", "c"]), 0);
         world.heal();
         world.finish();
+    }
+}
+
+#[test]
+fn a_full_long_path_queues_one_window_at_most_and_costs_no_receiver_its_quorum() {
+    // Node c passes the token to the slow node, so frames that follow the token would add up there.
+    for (senders, phase_ms) in [(1..2, 0), (2..3, 0), (1..3, 0), (1..3, 10), (1..3, 20)] {
+        let senders = &NAMES[senders];
+        let case = format!("{senders:?}, {phase_ms} ms into the rotation");
+        let patient = Timing::compatible(Duration::from_millis(3_650));
+        let mut world = cluster_with(seed!(), 3, 1, patient);
+        fill_long_path(&mut world, senders);
+        world.run_for(Duration::from_millis(phase_ms));
+        send(&mut world, senders, 900_000);
+        let slow = Port {
+            bits_per_second: 1_000_000,
+            queue_bytes: 2_500_000,
+        };
+        world.network().set_port(0, slow);
+        world.run_for(Duration::from_millis(100));
+        let queued = world.link(0).drained_at().since(world.now());
+        // 512 full frames take 6.1 s.
+        assert!(
+            (3_000..6_300).contains(&queued.as_millis()),
+            "{case}: {queued:?}"
+        );
+        stays_whole(&mut world, 20, &case);
     }
 }
 
