@@ -581,7 +581,7 @@ fn ring(totem: &Found, timers: &Timers, max_messages: u32, links: &LinkSettings)
         window_size: totem.integer("window_size").narrow(),
         max_messages,
         // Writing out the defaults changes nothing. Other values are an administrator's limits.
-        window_grows: (totem.integer("window_size").value, max_messages) == (512, 256),
+        adapts_to_long_paths: (totem.integer("window_size").value, max_messages) == (512, 256),
         accelerated: totem.boolean("accelerated_ring").value,
         seqno_unchanged_const: totem.integer("seqno_unchanged_const").narrow(),
         frame_bytes_max: links.frame_bytes_max(),

@@ -157,7 +157,7 @@ fn keep_until_restart(running: &Config, next: &mut Config) {
     }
     // It was computed from the file's netmtu, and larger frames would not fit into the packets.
     next.executive.ring.frame_bytes_max = running.executive.ring.frame_bytes_max;
-    next.executive.ring.window_grows = running.executive.ring.window_grows;
+    next.executive.ring.adapts_to_long_paths = running.executive.ring.adapts_to_long_paths;
 }
 
 #[cfg(test)]

@@ -257,7 +257,7 @@ impl Ring {
             node: _,
             window_size: _,
             max_messages: _,
-            window_grows: _,
+            adapts_to_long_paths: _,
             accelerated: _,
             seqno_unchanged_const: _,
             frame_bytes_max: _,

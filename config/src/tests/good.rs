@@ -112,8 +112,8 @@ fn timers_derived_from_token_follow_it() {
 fn a_window_smaller_than_the_default_share_bounds_the_share() {
     let ring = good("[totem]\nwindow_size = 50\n").executive.ring;
     assert_eq!((ring.window_size, ring.max_messages), (50, 50));
-    assert!(!ring.window_grows);
-    assert!(good("[totem]\n").executive.ring.window_grows);
+    assert!(!ring.adapts_to_long_paths);
+    assert!(good("[totem]\n").executive.ring.adapts_to_long_paths);
 }
 
 #[test]

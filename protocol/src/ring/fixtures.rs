@@ -26,7 +26,7 @@ pub fn settings(node: u32, peers: usize) -> RingSettings {
         listen: Duration::from_millis(300),
         window_size: 50,
         max_messages: 17,
-        window_grows: false,
+        adapts_to_long_paths: false,
         accelerated: true,
         seqno_unchanged_const: 1,
         frame_bytes_max: 1400,

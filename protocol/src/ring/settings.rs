@@ -60,7 +60,7 @@ pub struct RingSettings {
     /// Frames that one node may send in one visit of the token.
     pub max_messages: u32,
     /// Both limits are defaults, so one sender may use the whole window if the members are far apart.
-    pub window_grows: bool,
+    pub adapts_to_long_paths: bool,
     /// Offer to forward the token before the last frames of a visit (Babay and Amir 2016). It takes
     /// effect if all members of the ring offer it.
     pub accelerated: bool,

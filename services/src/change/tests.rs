@@ -60,7 +60,7 @@ fn settings(node_number: u32, nodes: u32, token_ms: u64) -> ExecutiveSettings {
         listen: ms(300),
         window_size: 50,
         max_messages: 17,
-        window_grows: false,
+        adapts_to_long_paths: false,
         accelerated: false,
         seqno_unchanged_const: 30,
         frame_bytes_max: links.frame_bytes_max(),

@@ -273,7 +273,7 @@ mod tests {
             listen: wait,
             window_size: 1,
             max_messages: 1,
-            window_grows: false,
+            adapts_to_long_paths: false,
             accelerated: true,
             seqno_unchanged_const: 1,
             frame_bytes_max: 1_400,

@@ -46,7 +46,7 @@ pub fn settings(node: u32, nodes: u32) -> ExecutiveSettings {
         listen: Duration::from_millis(300),
         window_size: 50,
         max_messages: 17,
-        window_grows: false,
+        adapts_to_long_paths: false,
         accelerated: true,
         seqno_unchanged_const: 30,
         frame_bytes_max: links.frame_bytes_max(),

@@ -612,7 +612,7 @@ fn limits(common: &Common, token: &Token) -> FlowLimits {
     );
     // Only the default limits adapt to a long path. If the ring's window is not ours, another member
     // was configured with a smaller one, and that number of frames must hold.
-    if settings.window_grows && window == settings.window_size {
+    if settings.adapts_to_long_paths && window == settings.window_size {
         return limits.for_rotation(token.shortest);
     }
     limits

@@ -166,7 +166,7 @@ pub fn settings(options: &Options, nodes: &[&Identity], index: usize) -> Executi
         window_size: options.window_size,
         max_messages: options.max_messages,
         // As in a daemon with the defaults.
-        window_grows: (options.window_size, options.max_messages) == (512, 256),
+        adapts_to_long_paths: (options.window_size, options.max_messages) == (512, 256),
         accelerated: options.accelerated && release.accelerated,
         seqno_unchanged_const: options.idle_rotations,
         frame_bytes_max: links.frame_bytes_max(),
