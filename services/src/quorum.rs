@@ -23,6 +23,9 @@ use crate::node::{
     view::{QuorumView, View},
 };
 
+/// The process group of Pacemaker's controllers. The name includes its terminating zero.
+pub(crate) const CONTROLLER_GROUP: &[u8] = b"crmd\0";
+
 /// The service of one node.
 #[derive(Debug)]
 pub(crate) struct Quorum {
@@ -30,6 +33,8 @@ pub(crate) struct Quorum {
     clients: BTreeMap<ClientId, Connection>,
     /// The last configuration that was synchronised.
     view: View,
+    /// The last announcement, if it was kept from some clients, and those clients.
+    deferred: Option<(QuorumView, Vec<ClientId>)>,
 }
 
 /// A connected client.
@@ -59,6 +64,7 @@ impl Quorum {
             kind,
             clients: BTreeMap::new(),
             view: View::default(),
+            deferred: None,
         }
     }
 
@@ -105,9 +111,37 @@ impl Quorum {
     }
 
     /// Notifies clients of an announcement by the provider.
-    pub(crate) fn announce(&self, current: &QuorumView, out: &mut Outbox) {
+    pub(crate) fn announce(&mut self, current: &QuorumView, out: &mut Outbox) {
+        self.announce_except(current, Vec::new(), out);
+    }
+
+    /// Notifies all clients but these. They are notified by
+    /// [`announce_deferred`](Self::announce_deferred), unless a newer announcement comes first.
+    pub(crate) fn announce_except(
+        &mut self,
+        current: &QuorumView,
+        later: Vec<ClientId>,
+        out: &mut Outbox,
+    ) {
+        self.notify(current, |client| !later.contains(client), out);
+        self.deferred = (!later.is_empty()).then(|| (current.clone(), later));
+    }
+
+    /// Notifies the clients that the last announcement has left out.
+    pub(crate) fn announce_deferred(&mut self, out: &mut Outbox) {
+        if let Some((view, clients)) = self.deferred.take() {
+            self.notify(&view, |client| clients.contains(client), out);
+        }
+    }
+
+    fn notify(
+        &self,
+        current: &QuorumView,
+        is_chosen: impl Fn(&ClientId) -> bool,
+        out: &mut Outbox,
+    ) {
         for model in [Model::V1, Model::V0] {
-            for client in self.listeners(model) {
+            for client in self.listeners(model).filter(&is_chosen) {
                 out.notify(client, event(model, current));
             }
         }

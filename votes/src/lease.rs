@@ -127,6 +127,15 @@ impl QuorumLease {
         self.lease != Lease::NotHeld
     }
 
+    /// Whether the lease has expired in a ring that has or had quorum, and whose token is missing.
+    pub fn awaits_token(&self) -> bool {
+        !self.is_held()
+            && matches!(
+                self.ring,
+                RingSupport::Grants(Renewer::Token) | RingSupport::RollCall
+            )
+    }
+
     /// Whether the ring has enough votes, but its quorum is not announced yet.
     pub fn is_delayed(&self) -> bool {
         matches!(self.ring, RingSupport::Prolongs(_))

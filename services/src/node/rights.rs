@@ -136,6 +136,20 @@ impl Admission {
         self.callers.remove(&client);
     }
 
+    /// All connections of the processes that have these connections, as far as their ids are known.
+    pub(crate) fn of_same_processes(&self, clients: &[ClientId]) -> Vec<ClientId> {
+        let pids: Vec<u32> = clients
+            .iter()
+            .filter_map(|client| Some(self.callers.get(client)?.process.pid))
+            .filter(|&pid| pid != 0)
+            .collect();
+        self.callers
+            .iter()
+            .filter(|(_, caller)| pids.contains(&caller.process.pid))
+            .map(|(&client, _)| client)
+            .collect()
+    }
+
     /// Decides whether a client may send a request.
     pub(crate) fn check(
         &mut self,

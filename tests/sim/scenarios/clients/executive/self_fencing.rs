@@ -1,6 +1,6 @@
 //! Nodes with Pacemaker and diskless sbd: an evicted one exits, and all others merge.
 
-use ipc::message::votequorum;
+use ipc::message::{quorum, votequorum};
 use sim::world::Timing;
 
 use super::*;
@@ -9,6 +9,9 @@ const SBD: u64 = 1;
 const SBD_VOTES: ClientId = ClientId(2);
 const PACEMAKER: ClientId = ClientId(3);
 const FENCER: u64 = 4;
+const CONTROLLER: ClientId = ClientId(5);
+const CONTROLLER_CPG: ClientId = ClientId(6);
+const OTHER_TRACKER: ClientId = ClientId(7);
 const SETTLED: Duration = Duration::from_secs(5);
 
 fn cluster(nodes: u32) -> Net {
@@ -304,7 +307,6 @@ fn an_orderly_stop_delays_nothing() {
 
 #[test]
 fn an_evicted_node_merges_when_its_pacemaker_has_read_of_the_loss() {
-    const CONTROLLER: ClientId = ClientId(5);
     const STEP_MS: u64 = 10;
     // When the controller reads, and when the node must be back. The last one hangs.
     for (reads_ms, expected_ms) in [
@@ -346,29 +348,89 @@ fn an_evicted_node_merges_when_its_pacemaker_has_read_of_the_loss() {
     }
 }
 
-#[test]
-fn after_a_pause_that_costs_only_the_lease_sbd_acts_before_clients_can_multicast() {
-    let mut cases = 0;
-    for ms in (6_900..7_600).step_by(20) {
-        let mut net = cluster(3);
-        net.world.pause_node(index(1), Duration::from_millis(ms));
-        net.run_for(Duration::from_millis(ms - 1));
-        let has_lost_quorum = net.executive(1).inspect().quorate_in(net.now()).is_none();
-        net.run_for(Duration::from_millis(400));
-        let early = flows(&net.effects[&1]);
-        net.run_for(SETTLED);
-        if has_lost_quorum && evicted(&net).is_empty() {
-            cases += 1;
-            assert_eq!(early, [FlowControl::MulticastsHeld], "{ms} ms");
-            assert_eq!(
-                flows(&net.effects[&1]),
-                [FlowControl::MulticastsHeld, FlowControl::Open],
-                "{ms} ms"
+/// A cluster in which Pacemaker's controller and another process track the quorum of node 1.
+fn with_trackers() -> Net {
+    let mut net = cluster(3);
+    net.with(1, |executive, now| {
+        executive.handle(now, NodeInput::SbdHasDisk);
+        for (client, service, pid) in [
+            (CONTROLLER_CPG, Service::Cpg, 50),
+            (CONTROLLER, Service::Quorum, 50),
+            (OTHER_TRACKER, Service::Quorum, 51),
+        ] {
+            let process = ClientProcess {
+                pid,
+                ..ClientProcess::ROOT
+            };
+            executive.handle(
+                now,
+                NodeInput::Client(client, ClientChange::Joined(service, process)),
             );
         }
+        for client in [CONTROLLER, OTHER_TRACKER] {
+            let track = quorum::Request::TrackStart {
+                flags: quorum::TrackFlags::CHANGES_ONLY,
+            };
+            executive.handle(now, NodeInput::Request(client, Request::Quorum(track)));
+        }
+    });
+    let join = cpg::Request::Join {
+        group: Some(cpg::GroupName::new(b"crmd\0").expect("a short name")),
+        pid: 50,
+        flags: 0,
+    };
+    net.ask(1, CONTROLLER_CPG.0, join);
+    net.run_for(SETTLED);
+    net
+}
+
+/// The quorum and the number of members in each notification to this client of node 1.
+fn notifications(net: &Net, tracker: ClientId) -> Vec<(bool, usize)> {
+    let of_tracker = |effect: &Effect| match effect {
+        Effect::Notify {
+            client,
+            event:
+                ipc::message::Event::Quorum(quorum::Event::Notification {
+                    quorate, members, ..
+                }),
+        } if *client == tracker => Some((*quorate, members.len())),
+        _ => None,
+    };
+    net.effects[&1].iter().filter_map(of_tracker).collect()
+}
+
+#[test]
+fn the_controller_hears_of_a_lasting_loss_of_quorum_with_the_new_view() {
+    let mut net = with_trackers();
+    net.isolate(1);
+    let deadline = net.now() + 2 * SETTLED;
+    while notifications(&net, OTHER_TRACKER) != [(false, 3), (false, 1)] {
+        assert!(net.now() < deadline);
+        net.run_for(Duration::from_millis(1));
     }
-    assert!(
-        cases > 0,
-        "no pause ended between the lease and the eviction"
-    );
+    assert_eq!(notifications(&net, CONTROLLER), [(false, 1)]);
+}
+
+#[test]
+fn the_controller_hears_of_each_view_but_not_of_a_gap_in_the_lease() {
+    for is_pause in [false, true] {
+        let mut gaps = 0;
+        for ms in lengths() {
+            let mut net = with_trackers();
+            if is_pause {
+                net.pause(1, Duration::from_millis(ms));
+                net.run_for(SETTLED);
+            } else {
+                cut(&mut net, &[1], ms);
+            }
+            let mut expected = notifications(&net, OTHER_TRACKER);
+            gaps += usize::from(expected == [(false, 3), (true, 3)]);
+            expected.retain(|&notification| notification != (false, 3));
+            assert_eq!(notifications(&net, CONTROLLER), expected, "{ms} ms");
+        }
+        assert!(
+            gaps > 0,
+            "no fault ended between the lease and the eviction"
+        );
+    }
 }
