@@ -90,7 +90,7 @@ pub enum NodeInput<'a, 'buffer> {
     ///
     /// Pacemaker's controller erases the attributes of the nodes that it has lost. If it read of the
     /// loss only after the merge, it would erase them on those nodes, too, and with them the
-    /// promotion scores. It often reads a second late, because the loss of quorum keeps it busy.
+    /// promotion scores. It sleeps for a second whenever its updates are pending, so it can read late.
     ViewUnread,
     /// The time from [`Executive::poll_timeout`] has come.
     Timeout,

@@ -5,7 +5,8 @@ use protocol::{Instant, RingId, links::Links, ring::Ring};
 
 use super::{Executive, state};
 use crate::{
-    event::EventPosition, node::counters::ExecutiveStats, votequorum::prediction::QuorumPredictor,
+    event::EventPosition, node::counters::ExecutiveStats, quorum::CONTROLLER_GROUP,
+    votequorum::prediction::QuorumPredictor,
 };
 
 /// Read-only access to a node, from [`Executive::inspect`].
@@ -50,7 +51,10 @@ impl<'a> Inspector<'a> {
         if !self.0.ring.is_about_to_rejoin(now) {
             return Vec::new();
         }
-        self.0.services.quorum.clients().collect()
+        // The controller reads its quorum events first, and can sleep before it gets to its group's.
+        let mut readers = self.0.services.cpg.listeners_of(CONTROLLER_GROUP);
+        readers.extend(self.0.services.quorum.clients());
+        readers
     }
 
     /// Whether sbd watches this daemon, and may have no disk.

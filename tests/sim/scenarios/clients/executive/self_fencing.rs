@@ -434,3 +434,19 @@ fn the_controller_hears_of_each_view_but_not_of_a_gap_in_the_lease() {
         );
     }
 }
+
+#[test]
+fn a_merge_after_an_eviction_also_waits_for_the_group_events_of_the_controller() {
+    let mut net = with_trackers();
+    net.pause(1, Duration::from_secs(9));
+    let deadline = net.now() + SETTLED;
+    while !net
+        .executive(1)
+        .inspect()
+        .awaited_readers(net.now())
+        .contains(&CONTROLLER_CPG)
+    {
+        assert!(net.now() < deadline, "the connection is never awaited");
+        net.run_for(Duration::from_millis(10));
+    }
+}
