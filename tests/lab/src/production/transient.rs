@@ -92,6 +92,18 @@ impl TransientFault {
     /// # Errors
     /// A violation before the fault began.
     pub fn measure(self, testbed: &mut Testbed) -> Result<FaultCost, Violation> {
+        self.measure_with_power_loss(testbed, None)
+    }
+
+    /// Like [`measure`](Self::measure), but the node can lose power this long after the fault has ended.
+    ///
+    /// # Errors
+    /// A violation before the fault began.
+    pub fn measure_with_power_loss(
+        self,
+        testbed: &mut Testbed,
+        delay: Option<Duration>,
+    ) -> Result<FaultCost, Violation> {
         let victim = self.place_writer(testbed)?;
         let membership = membership_record(testbed);
         let actions = testbed.machines.shared().join("actions");
@@ -105,6 +117,11 @@ impl TransientFault {
             cost: FaultCost::Nothing,
         };
         trial.inject(self);
+        if let Some(delay) = delay {
+            trial.watch(delay);
+            trial.testbed.machines.cut_power(victim);
+            trial.watch(RESET_MAX);
+        }
         trial.settle();
         if trial.testbed.down.is_empty() && membership_record(trial.testbed) != membership {
             trial.charge(FaultCost::Membership);
@@ -258,10 +275,10 @@ fn await_delivery(testbed: &mut Testbed) -> Result<(), Violation> {
     Ok(())
 }
 
-/// A text for each node, which changes with its ring and whenever its Pacemaker loses quorum.
+/// A text for each node, which changes with its ring and whenever it loses quorum.
 fn membership_record(testbed: &Testbed) -> Vec<Vec<u8>> {
     let script = "corosync-quorumtool -si | grep 'Ring ID'; \
-                  grep -c 'Quorum lost' /var/log/pacemaker/pacemaker.log";
+                  journalctl --boot --unit corosync | grep -c 'quorum lost: '";
     let record = |&node: &NodeNumber| {
         let output = testbed.machines.command(node, script).output();
         output.expect("run nsenter").stdout

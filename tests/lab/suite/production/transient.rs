@@ -17,15 +17,21 @@ use lab::{
     system_tests,
 };
 
-use super::MACHINES;
+use super::{MACHINES, on_testbed, rounds};
 
 pub(super) fn tests() -> Vec<Test> {
     if env::var_os("SWEEP").is_none() {
-        return system_tests![
+        let mut tests = system_tests![
             [MACHINES] a_new_cluster_rides_out_short_faults,
             [MACHINES] a_node_that_returns_while_it_is_being_fenced_harms_no_other,
             [MACHINES] a_controller_that_returns_leaves_the_others_promotable,
         ];
+        if rounds().is_some() {
+            tests.extend(
+                system_tests![[MACHINES] a_controller_that_dies_after_a_lease_gap_harms_no_other],
+            );
+        }
+        return tests;
     }
     system_tests![
         [MACHINES] sweep_diskless_sbd_new,
@@ -52,6 +58,26 @@ fn a_node_that_returns_while_it_is_being_fenced_harms_no_other() {
 
 fn a_controller_that_returns_leaves_the_others_promotable() {
     run(migrated(Power), &parse("stall:9:dc"));
+}
+
+/// Stalls of these lengths usually end between the expiry of the lease and the eviction. A
+/// controller that heard of the gap would need about a second to correct its "no quorum".
+fn a_controller_that_dies_after_a_lease_gap_harms_no_other() {
+    on_testbed(new(DisklessSbd), |testbed| {
+        let faults = parse("stall:7.98:dc stall:7.92:dc stall:7.96:dc")
+            .into_iter()
+            .cycle();
+        for (fault, delay_ms) in faults.zip([100, 700, 850, 1_050, 1_200, 1_400]) {
+            let delay = Duration::from_millis(delay_ms);
+            let cost = fault.measure_with_power_loss(testbed, Some(delay))?;
+            assert_eq!(
+                cost,
+                FaultCost::ThatNode,
+                "{fault}, no power after {delay:?}"
+            );
+        }
+        Ok(())
+    });
 }
 
 fn sweep_diskless_sbd_new() {
