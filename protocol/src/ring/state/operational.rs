@@ -291,7 +291,8 @@ impl Operational {
         urgent_max: u32,
     ) -> u32 {
         let limits = limits(common, token);
-        let (mut fresh, mut cost) = (0, 0);
+        let mut fresh = 0;
+        let mut cost = 0;
         // Each visit may send one new frame, even if retransmissions have filled the congestion
         // window. Otherwise a member that requests every frame again would starve our clients.
         let has_room = |this: &Self| {
