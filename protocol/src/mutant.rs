@@ -301,6 +301,10 @@ mutants! {
     /// A node that missed the decision does not change to the stored key when a peer uses it.
     StoredKeyNotAdopted,
 
+    // Acknowledged writes.
+    /// A cpg connection may join again after its leave.
+    SecondJoinAccepted,
+
     // Sessions.
     /// A lock is granted before all members have the message that causes it.
     GrantWhenAgreed,

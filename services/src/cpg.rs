@@ -12,9 +12,8 @@
 //! fragment, which waits until that fragment is delivered.
 //!
 //! Behaviour towards clients is that of corosync 3.1 (cpg_overview(3) and the pages it names), with
-//! these differences, which no client can have relied upon:
+//! these differences:
 //!
-//! - A connection may join again after its leave was delivered.
 //! - The process id of a member is the kernel's, unless the client manages the cluster or belongs
 //!   to pacemaker.
 //! - A user that neither manages the cluster nor belongs to pacemaker may join a limited number of
@@ -464,6 +463,10 @@ impl Cpg {
         };
         match connection.state {
             JoinState::Unjoined => {}
+            JoinState::Left if mutant!(SecondJoinAccepted) => {}
+            // A client that stops reading when it leaves relies on this error, and reconnects. On
+            // the old connection, it would take the event of its last leave for a new one.
+            JoinState::Left => return CsError::Exist,
             JoinState::JoinStarted(_) | JoinState::Joined(_) => return CsError::Exist,
             // libcpg retries a busy request immediately. Before the first ring, that could take
             // long.
@@ -492,7 +495,7 @@ impl Cpg {
             return CsError::BadHandle;
         };
         match connection.state {
-            JoinState::Unjoined | JoinState::LeaveStarted(_) => CsError::NotExist,
+            JoinState::Unjoined | JoinState::LeaveStarted(_) | JoinState::Left => CsError::NotExist,
             // The leave follows the join. corosync returns "busy" here, and libcpg retries a busy
             // request immediately. The join of a node that waits for its network could take long.
             JoinState::JoinStarted(membership) | JoinState::Joined(membership) => {
@@ -805,7 +808,7 @@ impl Cpg {
         if process.node == self.node {
             group.unlisten(client);
             if let Some(connection) = self.connections.get_mut(&client) {
-                connection.state = JoinState::Unjoined;
+                connection.state = JoinState::Left;
             }
         }
         self.groups.prune(name);

@@ -24,10 +24,10 @@ pub(super) struct Connection {
 /// All connections of local clients, ascending by client number.
 pub(super) type Connections = BTreeMap<ClientId, Connection>;
 
-/// Membership state of a connection. A connection is in at most one group at a time.
+/// Membership state of a connection. A connection can join only once.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) enum JoinState {
-    /// The connection is in no group.
+    /// The connection has not joined yet.
     #[default]
     Unjoined,
     /// The join was sent and is not delivered yet. The client may send; it receives nothing yet.
@@ -37,6 +37,8 @@ pub(super) enum JoinState {
     /// The leave was sent and is not delivered yet. The client may not send; from the delivery of
     /// its join on, it still receives all messages.
     LeaveStarted(Membership),
+    /// The leave was delivered.
+    Left,
 }
 
 /// The group and the process id that a client gave in its join request.
@@ -88,10 +90,10 @@ impl Connection {
 }
 
 impl JoinState {
-    /// The membership in any state but [`Unjoined`](Self::Unjoined).
+    /// The membership from the join request until the leave is delivered.
     pub(super) fn membership(&self) -> Option<&Membership> {
         match self {
-            Self::Unjoined => None,
+            Self::Unjoined | Self::Left => None,
             Self::JoinStarted(membership)
             | Self::Joined(membership)
             | Self::LeaveStarted(membership) => Some(membership),
@@ -102,7 +104,7 @@ impl JoinState {
     pub(super) fn sender(&self) -> Option<&Membership> {
         match self {
             Self::JoinStarted(membership) | Self::Joined(membership) => Some(membership),
-            Self::Unjoined | Self::LeaveStarted(_) => None,
+            Self::Unjoined | Self::LeaveStarted(_) | Self::Left => None,
         }
     }
 }

@@ -54,15 +54,16 @@ fn a_process_that_ends_without_leaving_is_down_once() {
 }
 
 #[test]
-fn a_connection_may_join_again_once_its_leave_was_delivered() {
+fn a_connection_cannot_join_again_after_its_leave() {
     let mut bus = Bus::ring_of(&[1]);
     let a = bus.member(1, "g", 10);
     assert_eq!(bus.leave(a), CsError::Ok);
     assert_eq!(bus.join(a, "h", 10), CsError::Busy);
     bus.settle();
-    assert_eq!(bus.join(a, "h", 10), CsError::Ok);
-    bus.settle();
-    assert_eq!(bus.members(a, "h"), [(1, 10)]);
+    assert_eq!(bus.join(a, "g", 10), CsError::Exist);
+    assert_eq!(bus.join(a, "h", 10), CsError::Exist);
+    let again = bus.member(1, "g", 10);
+    assert_eq!(bus.members(again, "g"), [(1, 10)]);
 }
 
 #[test]
@@ -80,7 +81,7 @@ fn a_leave_that_comes_before_the_join_is_delivered_follows_it() {
         bus.told(b)[1..],
         ["g 1.10 2.21 +1.10 join", "g 2.21 -1.10 leave"]
     );
-    assert_eq!(bus.join(a, "g", 10), CsError::Ok);
+    assert_eq!(bus.join(a, "g", 10), CsError::Exist);
 }
 
 #[test]
