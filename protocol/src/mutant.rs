@@ -304,6 +304,8 @@ mutants! {
     // Acknowledged writes.
     /// A cpg connection may join again after its leave.
     SecondJoinAccepted,
+    /// A node delivers its own message before the other members have it.
+    OwnMessageAtOnce,
 
     // Sessions.
     /// A lock is granted before all members have the message that causes it.

@@ -507,6 +507,7 @@ impl Common {
         let seq = regular.head.seq;
         self.trace.note(|| TraceEvent::Held { ring, seq });
         let frame = self.keep(regular.bytes);
+        self.installed.foreign_max = self.installed.foreign_max.max(seq);
         self.installed.insert(regular.head, frame);
     }
 
@@ -518,6 +519,10 @@ impl Common {
                 return;
             };
             if !rules::may_be_delivered(slot.head.guarantee, seq, self.installed.stable) {
+                return;
+            }
+            let is_own = slot.head.sender == self.me.node;
+            if is_own && !rules::may_return_to_sender(seq, self.installed.stable) {
                 return;
             }
             self.deliver(seq);

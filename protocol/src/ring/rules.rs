@@ -90,6 +90,17 @@ pub(super) fn may_be_delivered(guarantee: Guarantee, seq: Seq, stable: Seq) -> b
     guarantee == Guarantee::Agreed || seq <= stable
 }
 
+/// A node delivers its own frame only when it is stable. Clients take that delivery for an
+/// acknowledgement, and a node that is cut off may be the only one that has the frame.
+///
+/// Decision 0031. Broken by: OwnMessageAtOnce.
+pub(super) fn may_return_to_sender(seq: Seq, stable: Seq) -> bool {
+    if mutant!(OwnMessageAtOnce) {
+        return true;
+    }
+    seq <= stable
+}
+
 /// A frame belongs to the ring that its header names, and to no other.
 ///
 /// Amir, section 3. Broken by: ForeignDataTaken.

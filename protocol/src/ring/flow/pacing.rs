@@ -3,10 +3,11 @@
 //! 1. **Messages are sent as soon as the token is here.** If clients stream, they are read once in
 //!    [`BATCH_INTERVAL`], so that their messages share frames and visits.
 //! 2. **The token is held by the only member that sends**, because the next message probably comes
-//!    from there. It circulates once after [`HOLD_ROTATIONS`] rotation times, which shows whether
-//!    all frames have arrived, and once in `token_hold` if they have.
+//!    from there. It circulates after each message, because the sender gets that back only when all
+//!    members have it. During a stream it circulates once in [`HOLD_ROTATIONS`] rotation times, and
+//!    in an idle ring once in `token_hold`.
 //! 3. **The token moves when another member needs it**: one that sends, lacks a frame, waits for a
-//!    safe message, or has requested it. Distant members that take turns need it all the time,
+//!    stable frame, or has requested it. Distant members that take turns need it all the time,
 //!    because a request would take longer than the circulating token.
 
 use std::time::Duration;
@@ -21,7 +22,8 @@ pub const BATCH_INTERVAL: Duration = Duration::from_micros(250);
 /// client may only wait for a CPU.
 const STREAM_GAP: Duration = Duration::from_millis(3);
 
-/// A sender holds the token for this many rotation times, so four of five messages find it there.
+/// A sender that streams holds the token for this many rotation times, so four of five messages find
+/// it there.
 const HOLD_ROTATIONS: u32 = 4;
 
 /// It may hold it this long in any case. More rotations would cost more packets than the messages
@@ -49,6 +51,8 @@ pub(crate) struct Pacer {
     has_sent: bool,
     /// A message was queued since.
     has_queued: bool,
+    /// When the last message was queued.
+    queued_at: Instant,
     /// Until then, the clients here do not wait for one message before they send the next.
     streams_until: Instant,
     last: LastFrame,
@@ -96,6 +100,7 @@ impl Pacer {
             others_sent: false,
             has_sent: false,
             has_queued: false,
+            queued_at: now,
             streams_until: now,
             last,
             forwarded: Seq(0),
@@ -129,11 +134,11 @@ impl Pacer {
         if is_wanted || !is_only_sender {
             now
         } else if self.has_sent {
-            self.came_at
-                + rotation
-                    .saturating_mul(HOLD_ROTATIONS)
-                    .max(HOLD_MIN)
-                    .min(hold)
+            // A client that has stopped sending may wait for its messages, which need a rotation.
+            let silent = self.queued_at + rotation.max(BATCH_INTERVAL * 2);
+            let stream_ends = silent.min(self.streams_until).max(now);
+            let longest = rotation.saturating_mul(HOLD_ROTATIONS).max(HOLD_MIN);
+            stream_ends.min(self.came_at + longest.min(hold))
         } else if is_idle {
             self.came_at + hold
         } else {
@@ -169,6 +174,7 @@ impl Pacer {
 
     /// A message was queued.
     pub(crate) fn on_queued(&mut self, now: Instant) {
+        self.queued_at = now;
         if std::mem::replace(&mut self.has_queued, true) {
             self.expect_more(now);
         }
@@ -266,21 +272,32 @@ mod tests {
     }
 
     #[test]
-    fn the_hold_of_the_only_sender_follows_the_rotation_time_within_its_bounds() {
+    fn the_token_moves_on_when_the_clients_may_wait_for_their_messages() {
+        assert_eq!(sender(1, 1).forwards_at(NOW, &QUIET), NOW);
+        assert_eq!(
+            sender(1, 2).forwards_at(NOW, &QUIET),
+            NOW + BATCH_INTERVAL * 2
+        );
+    }
+
+    #[test]
+    fn the_hold_during_a_stream_follows_the_rotation_time_within_its_bounds() {
         let holds = [0, 3, 30, 80].map(|rotation| {
-            sender(1, 1)
-                .forwards_at(
-                    NOW,
-                    &Situation {
-                        rotation: ms(rotation),
-                        ..QUIET
-                    },
-                )
-                .since(NOW)
+            let situation = Situation {
+                rotation: ms(rotation),
+                ..QUIET
+            };
+            let mut pacer = sender(1, 2);
+            let mut now = NOW;
+            while pacer.forwards_at(now, &situation) > now {
+                now += BATCH_INTERVAL;
+                pacer.on_queued(now);
+            }
+            now.since(NOW)
         });
         assert_eq!(holds, [5, 12, 120, 180].map(ms));
         assert_eq!(
-            sender(1, 1).forwards_at(
+            sender(1, 2).forwards_at(
                 NOW,
                 &Situation {
                     is_wanted: true,
@@ -293,7 +310,7 @@ mod tests {
 
     #[test]
     fn the_token_circulates_after_a_change_of_sender_only_among_distant_members() {
-        let mut pacer = sender(2, 1);
+        let mut pacer = sender(2, 2);
         assert!(pacer.forwards_at(NOW, &QUIET) > NOW);
         let distant = Situation {
             rotation: ms(3),

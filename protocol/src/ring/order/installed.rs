@@ -29,6 +29,8 @@ pub(crate) struct Installed {
     pub(crate) stable: Seq,
     /// Highest sequence number of a safe frame that this node holds.
     pub(crate) safe_max: Seq,
+    /// Highest sequence number of a frame that this node has received from another member.
+    pub(crate) foreign_max: Seq,
     /// Nodes whose messages this node must deliver even beyond a hole, because another member may
     /// have delivered them after this node had reported that it has everything (Moser et al. 1994,
     /// obligation sets).
@@ -47,6 +49,7 @@ impl Installed {
             delivered: Seq(0),
             stable: Seq(0),
             safe_max: Seq(0),
+            foreign_max: Seq(0),
             obligations: BTreeSet::new(),
             terms,
         }

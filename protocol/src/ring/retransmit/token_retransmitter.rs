@@ -269,7 +269,7 @@ impl TokenRetransmitter {
                 }
                 Pace::Idle => RESEND_WAIT_MAX,
                 Pace::Proof => {
-                    // No member waits for it, so each hop gets the shortest wait.
+                    // Only the sender waits for it, so each hop gets the shortest wait.
                     let slow = RESEND_WAIT_MIN
                         .saturating_mul(u32::try_from(self.members()).unwrap_or(u32::MAX));
                     slow.min(common.settings.token_retransmit).max(wait)

@@ -221,6 +221,8 @@ impl Operational {
             is_wanted: lacks
                 || common.packer.has_sendable()
                 || self.waits_for_stability(common)
+                // Another sender may have yet to learn that its frames are stable.
+                || common.installed.foreign_max > self.stable_prev
                 || self.flow.others_wait(token)
                 || self.is_requested(),
             is_idle: self.idle_visits >= common.settings.seqno_unchanged_const,

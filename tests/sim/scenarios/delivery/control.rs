@@ -17,10 +17,11 @@ use sim::{
 };
 
 /// Rotations until an agreed message is delivered: it waits for the token, and then for the token's
-/// way to all nodes.
-const AGREED: u64 = 2;
-/// Rotations until a safe message is delivered: two more visits prove that all nodes hold it.
-const SAFE: u64 = AGREED + 2;
+/// way to all nodes. All of them send, so it also waits behind their own frames, until two more
+/// visits prove that all nodes hold those. Frames that follow the token need a third.
+const AGREED: u64 = 5;
+/// Rotations until a safe message is delivered. While one waits, no frames follow the token.
+const SAFE: u64 = 4;
 
 /// A cluster whose clients have much more to send than the ring carries. All queues are full, and
 /// back-pressure holds the clients.
@@ -50,10 +51,10 @@ fn flooded(seed: Seed, nodes: usize, len: usize) -> World {
     world
 }
 
-/// Queues 6 MiB of messages on each node, which is more than its send queue holds.
+/// Queues 9 MiB of messages on each node, which is more than its send queue holds.
 fn flood(world: &mut World, len: usize) {
     for name in names(world) {
-        world.sends(&name, (6 << 20) / len, len, Guarantee::Agreed);
+        world.sends(&name, (9 << 20) / len, len, Guarantee::Agreed);
     }
     world.run_for(Duration::from_millis(100));
 }

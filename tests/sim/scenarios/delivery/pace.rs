@@ -7,7 +7,10 @@ use std::{
     time::Duration,
 };
 
-use protocol::{ring::Guarantee, wire::Frame};
+use protocol::{
+    ring::{BATCH_INTERVAL, Guarantee},
+    wire::Frame,
+};
 use sim::rings::{Case, Fate, HOP, Rings, cases};
 
 /// Packets of all nodes so far. A frame with messages leaves its sender once for each other node.
@@ -29,6 +32,9 @@ fn wait(rings: &Rings, node: u32, id: u64) -> Duration {
 /// The longest time that a token or frame takes to the next node, and the time that this node
 /// spends on it.
 const HOP_MAX: Duration = Duration::from_micros(66);
+
+/// For so long after the last message of a stream, its sender still holds the token.
+const STREAM_END: Duration = BATCH_INTERVAL.saturating_mul(2);
 
 #[test]
 fn a_message_costs_a_few_packets_at_any_rate() {
@@ -66,13 +72,16 @@ fn send_steadily(rings: &mut Rings, count: u32, interval: Duration) -> Vec<u64> 
 }
 
 #[test]
-fn the_messages_of_a_fast_sender_share_their_rotations() {
+fn the_messages_of_a_sender_that_streams_share_their_rotations() {
     for case in cases([2, 3, 8]) {
         let case =
             case.tweak(|_, settings| (settings.window_size, settings.max_messages) = (512, 256));
         let mut rings = Rings::formed(&case);
         let before = rings.monitor.visits.len();
-        send_steadily(&mut rings, 200, Duration::from_millis(1));
+        for _ in 0..800 {
+            (0..2).for_each(|_| _ = rings.send(2, 100, Guarantee::Agreed));
+            rings.run_for(BATCH_INTERVAL);
+        }
         let rotations = (rings.monitor.visits.len() - before) / case.nodes as usize;
         assert!(rotations <= 200 / 5 + 2, "{case:?}: {rotations} rotations");
         rings.finish();
@@ -117,7 +126,7 @@ fn a_lost_frame_of_a_steady_sender_is_repaired_when_the_next_one_arrives() {
 }
 
 #[test]
-fn a_program_that_waits_for_its_message_gets_it_at_once() {
+fn a_program_that_waits_for_its_message_gets_it_after_one_rotation() {
     for case in cases([2, 3, 5, 8]) {
         for sender in 1..=case.nodes {
             let mut rings = Rings::formed(&case);
@@ -126,10 +135,9 @@ fn a_program_that_waits_for_its_message_gets_it_at_once() {
                 let id = rings.send(sender, 100, Guarantee::Agreed);
                 rings.run_until_delivered(Duration::from_millis(10));
                 let last = (1..=case.nodes).map(|node| wait(&rings, node, id)).max();
-                slow += u32::from(last > Some(HOP_MAX));
+                slow += u32::from(last > Some(HOP_MAX * case.nodes));
             }
-            // The first message, and those that come while the token shows that others have
-            // arrived.
+            // The first message, and those that come while the token is on another rotation.
             assert!(
                 slow <= 20,
                 "{case:?}: {slow} of 200 messages from {sender} wait for the token"
@@ -220,8 +228,9 @@ fn a_message_soon_finds_a_token_that_another_node_has_taken() {
             .max()
             .expect("some messages");
         println!("{case:?}: at most {longest:?}");
+        // Two messages in quick succession look like the start of a stream.
         assert!(
-            longest <= HOP_MAX * (3 * nodes + 1),
+            longest <= HOP_MAX * (5 * nodes + 1) + STREAM_END * 3,
             "{case:?}: {longest:?}"
         );
         rings.finish();
@@ -241,7 +250,10 @@ fn a_program_that_waits_for_several_messages_at_a_time_gets_them_soon() {
         }
         let each = rings.now().since(start) / rounds;
         println!("{case:?}: {each:?} for four messages");
-        assert!(each <= HOP_MAX * 2, "{case:?}: {each:?} for four messages");
+        assert!(
+            each <= STREAM_END + HOP_MAX * 2 * case.nodes,
+            "{case:?}: {each:?} for four messages"
+        );
         rings.finish();
     }
 }

@@ -139,8 +139,8 @@ pub struct Monitor {
     lives: BTreeMap<Member, Life>,
     running: BTreeMap<u32, Member>,
     messages: BTreeMap<u64, SentMessage>,
-    /// The guarantee of each sequenced frame, by sequence number.
-    guarantees: BTreeMap<(RingId, u64), Guarantee>,
+    /// The guarantee and the sender of each sequenced frame, by sequence number.
+    guarantees: BTreeMap<(RingId, u64), (Guarantee, u32)>,
     /// Fragmented messages in progress: sender and fragment number, and the message's number in the
     /// test.
     pieces: BTreeMap<(Member, u32), u64>,
@@ -243,7 +243,10 @@ impl Monitor {
                 let (ring, seq) = (regular.head.ring, regular.head.seq);
                 let again = self
                     .guarantees
-                    .insert((ring, seq.0), regular.head.guarantee)
+                    .insert(
+                        (ring, seq.0),
+                        (regular.head.guarantee, regular.head.sender.get()),
+                    )
                     .is_some();
                 if again {
                     self.counts.data_again += 1;
@@ -439,7 +442,7 @@ impl Monitor {
     }
 
     /// Called when a node in a ring has no more outputs. The next sequence number must be missing
-    /// here, or wait to be safe.
+    /// here, or wait to be stable because it is safe or the node's own.
     pub(super) fn rested(&self, node: u32, case: &Case) {
         let Some(life) = self
             .running
@@ -453,7 +456,10 @@ impl Monitor {
         };
         let next = life.delivered + 1;
         if life.held.get(&ring).is_some_and(|held| held.has(next)) {
-            let waits = self.guarantees.get(&(ring, next)) == Some(&Guarantee::Safe);
+            let waits = self
+                .guarantees
+                .get(&(ring, next))
+                .is_some_and(|&(guarantee, sender)| guarantee == Guarantee::Safe || sender == node);
             assert!(
                 waits,
                 "{case:?}: node {node} has sequence number {next}, which is agreed, and does not deliver it"

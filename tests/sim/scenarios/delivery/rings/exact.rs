@@ -349,13 +349,8 @@ fn a_safe_message_waits_for_the_last_member_and_an_agreed_one_only_behind_it() {
     net.send(1, Guarantee::Safe, Bytes::from_static(b"safe"));
     net.say(1, "behind");
     net.run_for(Duration::from_millis(5));
-    for node in 1..=2 {
-        assert_eq!(
-            net.messages(node),
-            [(1, Bytes::from_static(b"before"))],
-            "at {node}"
-        );
-    }
+    assert_eq!(net.messages(2), [(1, Bytes::from_static(b"before"))]);
+    assert_eq!(net.messages(1), [], "the sender waits for all members");
     net.fault(|_| Fate::Pass);
     net.run_for(Duration::from_millis(20));
     for node in 1..=3 {

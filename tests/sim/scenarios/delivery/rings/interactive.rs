@@ -64,7 +64,7 @@ fn no_stream_keeps_the_token_that_an_interactive_program_waits_for() {
         });
         println!("{case:?}: at most {longest:?}");
         assert!(
-            longest <= HOP * 3 / 2 * case.nodes + STEP,
+            longest <= 2 * HOP * 3 / 2 * case.nodes + STEP,
             "{case:?}: {longest:?}"
         );
         rings.finish();
@@ -82,15 +82,15 @@ fn two_interactive_programs_do_not_keep_the_token_from_each_other() {
             }
         });
         assert!(
-            longest <= HOP * 3 / 2 * case.nodes + STEP,
-            "{case:?}: {longest:?} is more than a rotation"
+            longest <= 2 * HOP * 3 / 2 * case.nodes + STEP,
+            "{case:?}: {longest:?} is more than two rotations"
         );
         rings.finish();
     }
 }
 
 #[test]
-fn on_a_full_network_an_interactive_program_waits_for_two_rotations_and_the_network_stays_full() {
+fn on_a_full_network_an_interactive_program_waits_for_four_rotations_and_the_network_stays_full() {
     let run = |senders: &[u32], bytes: Option<usize>| {
         let mut rings = wide(&Case::of(3));
         // 1 Gb/s
@@ -113,9 +113,9 @@ fn on_a_full_network_an_interactive_program_waits_for_two_rotations_and_the_netw
         );
         // Congestion control keeps a rotation near 5 ms, and the frames before the message may
         // follow the token by as much. If the streams fill `window_size`, a longer message needs
-        // two visits.
+        // two visits. The proof that all have it takes up to two more.
         assert!(
-            longest <= Some(ms(if bytes > FRAME_BYTES { 24 } else { 12 })),
+            longest <= Some(ms(if bytes > FRAME_BYTES { 34 } else { 22 })),
             "{longest:?}"
         );
         assert!(
@@ -126,11 +126,11 @@ fn on_a_full_network_an_interactive_program_waits_for_two_rotations_and_the_netw
 }
 
 #[test]
-fn a_stream_does_not_delay_another_program_of_its_node() {
+fn a_stream_delays_another_program_of_its_node_by_at_most_one_token_hold() {
     let mut rings = wide(&Case::of(3));
     let longest = converse(&mut rings, 300, 100, |rings, _| {
         _ = rings.send(1, 4_000, Guarantee::Agreed);
     });
-    assert!(longest <= HOP * 3 / 2 * 3 * 2, "{longest:?}");
+    assert!(longest <= ms(5) + HOP * 3 / 2 * 3 * 2, "{longest:?}");
     rings.finish();
 }

@@ -61,8 +61,18 @@ fn median_of(rings: &mut Rings, sent: Vec<(u32, protocol::Instant, u64)>) -> f64
     times[times.len() / 2].div_duration_f64(rings.network().base().delay)
 }
 
+/// The bound for that median with one sender. The token waits there, but goes round once after each
+/// message. If the next one comes sooner, it waits for half a rotation on average.
+fn latency_max(nodes: u32, delay: Duration, per_second: u32) -> f64 {
+    if 2 * nodes * delay * per_second < Duration::from_secs(1) {
+        1.3
+    } else {
+        1.3 + 0.6 * f64::from(nodes)
+    }
+}
+
 #[test]
-fn the_messages_of_one_sender_take_little_more_than_the_one_way_delay() {
+fn the_messages_of_one_sender_wait_only_for_the_proof_of_the_one_before() {
     for (nodes, delay, loss) in [
         (3, 1, 0),
         (3, 10, 0),
@@ -76,7 +86,7 @@ fn the_messages_of_one_sender_take_little_more_than_the_one_way_delay() {
             let latency = median_latency(&mut rings, &[2], per_second);
             println!("{nodes} nodes, {delay} ms, loss {loss}, {per_second} a second: {latency:.2}");
             assert!(
-                latency <= 1.3,
+                latency <= latency_max(nodes, ms(delay), per_second),
                 "{nodes} nodes, {delay} ms, loss {loss}, {per_second} a second: {latency:.2}"
             );
             rings.finish();
@@ -99,7 +109,7 @@ fn a_member_that_sends_alone_soon_after_all_others_holds_the_token() {
         let sent = Vec::from_iter((0..count).map(send)).split_off(count / 4);
         let latency = median_of(&mut rings, sent);
         assert!(
-            latency <= 1.3,
+            latency <= latency_max(nodes, ms(10), per_second),
             "{nodes} nodes, {per_second} a second: {latency:.2}"
         );
         rings.finish();
@@ -107,13 +117,14 @@ fn a_member_that_sends_alone_soon_after_all_others_holds_the_token() {
 }
 
 #[test]
-fn distant_members_that_take_turns_wait_half_a_rotation() {
+fn distant_members_that_take_turns_wait_about_one_rotation() {
     for (nodes, per_second) in [(3, 3), (3, 50), (8, 3), (8, 50)] {
         let mut rings = ring(nodes, ms(10), 0);
         let latency = median_latency(&mut rings, &Vec::from_iter(1..=nodes), per_second);
         println!("{nodes} nodes, {per_second} a second: {latency:.2}");
+        // Half a rotation for the token, and half a rotation behind the receiver's own message.
         assert!(
-            latency <= 1.1 * (1.0 + f64::from(nodes) / 2.0),
+            latency <= 1.1 * (1.0 + f64::from(nodes)),
             "{nodes} nodes, {per_second}: {latency:.2}"
         );
         rings.finish();

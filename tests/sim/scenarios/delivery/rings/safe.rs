@@ -266,7 +266,7 @@ fn a_safe_message_waits_for_the_one_member_that_lacks_it() {
         let agreed = rings.send(1, 100, Guarantee::Agreed);
         rings.run_for(ms(100));
         assert!(
-            rings.monitor.delivered_at(1, agreed).is_some(),
+            rings.monitor.delivered_at(3, agreed).is_some(),
             "{case:?}: agreed does not wait for node 2"
         );
         let safe = rings.send(1, 100, Guarantee::Safe);
