@@ -306,6 +306,8 @@ mutants! {
     SecondJoinAccepted,
     /// A node delivers its own message before the other members have it.
     OwnMessageAtOnce,
+    /// An evicted node merges at once, without a ring of its own in between.
+    EvictedMergesAtOnce,
 
     // Sessions.
     /// A lock is granted before all members have the message that causes it.

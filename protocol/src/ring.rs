@@ -575,14 +575,8 @@ impl Ring {
         self.roll_call.promises.given()
     }
 
-    /// Whether this node, when it finds that a ring with quorum has gone on without it, first installs
-    /// a ring without those members, and only then merges. Otherwise it does both in one step.
-    pub fn set_parts_before_merging(&mut self, parts: bool) {
-        self.common.parts_before_merging = parts;
-    }
-
-    /// Whether this node has just [parted](Self::set_parts_before_merging) from a ring with quorum,
-    /// and reaches that ring again.
+    /// Whether this node has just parted from a ring with quorum that had evicted it, and reaches
+    /// that ring again.
     pub fn is_about_to_rejoin(&self, now: Instant) -> bool {
         match &self.state {
             State::Operational(operational) => {

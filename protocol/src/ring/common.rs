@@ -92,8 +92,6 @@ pub(crate) struct Common {
     /// A member whose pause was announced is away. Meanwhile no other node is admitted: the larger
     /// ring would lack the member.
     pub(crate) is_waiting: bool,
-    /// See [`Ring::set_parts_before_merging`](super::Ring::set_parts_before_merging).
-    pub(crate) parts_before_merging: bool,
     /// The nodes with which this node wanted to merge when it abandoned the installed ring.
     pub(crate) tried: Vec<Member>,
     /// The successor that has not taken the token of the last rings that ended or failed, and the
@@ -145,7 +143,6 @@ impl Common {
             progress: Progress::default(),
             repeated_at: Instant::ZERO,
             is_waiting: false,
-            parts_before_merging: false,
             tried: Vec::new(),
             stuck: None,
             trace: Trace::default(),

@@ -193,19 +193,14 @@ impl Gather {
             .filter(|&(_, &wants_me)| !wants_me && !is_early);
         let mut declined: BTreeSet<_> = declined.map(|(&member, _)| member).collect();
         // gamma resumes from a pause, and finds that alpha and beta have evicted it. In a direct
-        // merge, its Pacemaker would hear that they have left while it is connected to them, and
-        // erase their promotion scores. So gamma first forms a ring without them.
-        if common.parts_before_merging {
-            let seq = common.installed.ring.seq;
-            let has_gone_on = |member: &&Member| common.reach.rows.has_gone_on(**member, seq);
-            if common
-                .installed
-                .members
-                .iter()
-                .any(|member| has_gone_on(&member))
-            {
-                declined.extend(self.proc.iter().filter(has_gone_on));
-            }
+        // merge, its clients would have quorum again before they had read of its loss, and would
+        // act on their last messages and on the others' departure as a part of the majority. So
+        // gamma first forms a ring without them.
+        let seq = common.installed.ring.seq;
+        let has_gone_on = |member: &&Member| common.reach.rows.has_gone_on(**member, seq);
+        let mut old_members = common.installed.members.iter();
+        if old_members.any(|member| has_gone_on(&member)) && !mutant!(EvictedMergesAtOnce) {
+            declined.extend(self.proc.iter().filter(has_gone_on));
         }
         common.reach.set_declined(declined);
         common.refresh_ring_report();

@@ -174,8 +174,7 @@ impl Merge {
 
     /// See [`Ring::is_about_to_rejoin`](crate::ring::Ring::is_about_to_rejoin).
     pub(crate) fn is_about_to_rejoin(&self, common: &Common, now: Instant) -> bool {
-        common.parts_before_merging
-            && now.since(self.installed) < CLIENT_WAIT_MAX
+        now.since(self.installed) < CLIENT_WAIT_MAX
             && self
                 .foreign_nodes(common)
                 .any(|peer| common.reach.rows.has_gone_on(peer, RingSeq(0)))
