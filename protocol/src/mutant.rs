@@ -308,6 +308,8 @@ mutants! {
     OwnMessageAtOnce,
     /// An evicted node merges at once, without a ring of its own in between.
     EvictedMergesAtOnce,
+    /// Clients get the last messages of a ring before they hear that they have lost quorum.
+    LastMessagesAtOnce,
 
     // Sessions.
     /// A lock is granted before all members have the message that causes it.

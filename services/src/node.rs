@@ -7,6 +7,7 @@ pub(crate) mod dependents;
 pub(crate) mod effect;
 pub(crate) mod installed_file;
 pub(crate) mod key_access;
+pub(crate) mod last_messages;
 pub(crate) mod outbox;
 pub(crate) mod question;
 pub(crate) mod rights;

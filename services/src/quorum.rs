@@ -134,6 +134,11 @@ impl Quorum {
         }
     }
 
+    /// Whether the last announcement has left clients out.
+    pub(crate) fn has_deferred(&self) -> bool {
+        self.deferred.is_some()
+    }
+
     fn notify(
         &self,
         current: &QuorumView,

@@ -93,6 +93,9 @@ pub enum Output {
         /// The members that hold it, ascending.
         holders: Vec<NodeId>,
     },
+    /// The ring has ended. The messages from here to the next regular configuration may not have
+    /// reached the members that were lost, even if they are this node's own.
+    Ended,
     /// Deliver a message.
     Deliver(Delivery),
     /// Deliver a configuration; it has its position among the messages.

@@ -861,6 +861,7 @@ impl Rings {
                 Output::Deliver(delivery) => self
                     .monitor
                     .delivered(self.now, member, &delivery, &self.case),
+                Output::Ended => {}
                 Output::Configure(configuration) => {
                     if matches!(configuration, Configuration::Regular { .. }) {
                         node.ring.release_clients(self.now);

@@ -11,7 +11,7 @@ use crate::{
         cause::{GatherCause, Step},
         common::Common,
         order::{installed::Installed, recovery_plan::Plan, sort_queue::SortQueue},
-        output::{Configuration, Guarantee},
+        output::{Configuration, Guarantee, Output},
         retransmit::{request_list, token_retransmitter::TokenRetransmitter},
         rules,
         timers::Timer,
@@ -164,6 +164,9 @@ impl Recovery {
         let members = self.retransmitter.route().to_vec();
         let ring = self.retransmitter.ring();
         let old = common.installed.ring;
+        if common.formed {
+            common.outputs.push_back(Output::Ended);
+        }
         let mut seq = common.installed.delivered.next();
         while seq <= plan.high && !plan.ends_regular(seq, common.is_safe(seq)) {
             common.deliver(seq);

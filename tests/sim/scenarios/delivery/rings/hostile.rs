@@ -132,6 +132,7 @@ fn drained(ring: &mut Ring, now: protocol::Instant) -> usize {
     let mut sent = 0;
     while let Some(output) = ring.poll_output() {
         match output {
+            Output::Ended => {}
             Output::Send { .. } => sent += 1,
             Output::StoreRingSeq(seq) => ring.handle_stored(now, seq),
             Output::Configure(_) => ring.release_clients(now),
