@@ -107,7 +107,13 @@ fn slowed_down(
     senders: &[&str],
     bits_per_second: u64,
 ) -> World {
-    let mut world = cluster(seed, nodes, links);
+    // With two links, the token can wait on the second one after the frames have drained from the
+    // first. Nothing shows that queue, so only the default timeouts outlast it.
+    let timing = match links {
+        1 => Timing::of_daemon(nodes),
+        _ => Timing::compatible(Duration::from_secs(3)),
+    };
+    let mut world = cluster_with(seed, nodes, links, timing);
     // The congestion windows grow meanwhile.
     for _ in 0..15 * nodes {
         for name in senders {
