@@ -43,6 +43,9 @@ pub struct NodeState {
     pub removal_waits_for: Vec<u32>,
     /// The members that lacked this node's file at the last reload, so that nothing was applied.
     pub reload_differs_on: Vec<u32>,
+    /// On Proxmox VE, the members whose pmxcfs is not connected, if that makes `/etc/pve` read-only
+    /// although the partition has quorum. Otherwise it is empty.
+    pub pmxcfs_waits_for: Vec<u32>,
     /// The use of the kernel's DLM.
     pub dlm: Dlm,
     /// A local client, such as pacemaker, has asked to approve a shutdown.

@@ -199,6 +199,12 @@ fn start(
     if Sbd::of_this_machine().is_some_and(|sbd| !sbd.is_diskless) {
         node.handle(now, NodeInput::SbdHasDisk);
     }
+    // pmxcfs connects only to the machine's main instance.
+    #[expect(clippy::disallowed_methods, reason = "the loop has not started yet")]
+    let has_pmxcfs = std::path::Path::new(config::unit::PMXCFS).exists();
+    if has_pmxcfs && config.ipc.instance.is_none() {
+        node.handle(now, NodeInput::ProxmoxInstalled);
+    }
     node.handle(now, NodeInput::Configure(ConfigureReason::Start, entries));
     let system = config.system.clone();
     let mut reload = Reload::new(config);

@@ -242,6 +242,15 @@ impl Server {
             .is_some_and(|connection| connection.channel.has_unread_events())
     }
 
+    /// How many of the events for a client it has not read, including those that still wait here.
+    /// A client can misreport its own number.
+    pub fn unread_events(&self, client: ClientId) -> u64 {
+        let deferred = self.deferred.iter().filter(|it| it.client == client);
+        self.slots.get(client).map_or(0, |connection| {
+            connection.unread_events() + deferred.count() as u64
+        })
+    }
+
     /// The clients that have unread events from a group, each with the number of events that it has
     /// read so far. A client can misreport its own number.
     pub fn read_positions(&self) -> impl Iterator<Item = (ClientId, u64)> {

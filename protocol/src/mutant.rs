@@ -310,6 +310,18 @@ mutants! {
     EvictedMergesAtOnce,
     /// Clients get the last messages of a ring before they hear that they have lost quorum.
     LastMessagesAtOnce,
+    /// A node's vote counts for pmxcfs although its own pmxcfs is not in the group.
+    AbsentPmxcfsVotes,
+    /// pmxcfs stores the last writes of a ring although its side has lost quorum.
+    LastWritesKeepQuorum,
+    /// pmxcfs gets a quorum event while it has earlier writes to read.
+    QuorumOvertakesWrites,
+    /// pmxcfs loses quorum when the lease expires, although the ring may go on.
+    PmxcfsHearsLeaseGap,
+    /// A hung pmxcfs is never disconnected.
+    HungPmxcfsStays,
+    /// A hung pmxcfs is disconnected although the members that read have no quorum.
+    NeededPmxcfsDisconnected,
 
     // Sessions.
     /// A lock is granted before all members have the message that causes it.

@@ -167,6 +167,15 @@ impl Cpg {
         group.flat_map(|group| group.listeners()).copied().collect()
     }
 
+    /// Whether a client's join of this group was accepted, and it has not asked to leave.
+    pub(crate) fn has_joined(&self, client: ClientId, name: &[u8]) -> bool {
+        let membership = self
+            .connections
+            .get(&client)
+            .and_then(|it| it.state.sender());
+        membership.is_some_and(|membership| membership.group.as_bytes() == name)
+    }
+
     /// Adds a client that has connected.
     pub(crate) fn connect(&mut self, client: ClientId, caller: Caller) {
         self.connections.insert(client, Connection::new(caller));
@@ -463,7 +472,6 @@ impl Cpg {
         };
         match connection.state {
             JoinState::Unjoined => {}
-            JoinState::Left if mutant!(SecondJoinAccepted) => {}
             // A client that stops reading when it leaves relies on this error, and reconnects. On
             // the old connection, it would take the event of its last leave for a new one.
             JoinState::Left => return CsError::Exist,
@@ -809,6 +817,9 @@ impl Cpg {
             group.unlisten(client);
             if let Some(connection) = self.connections.get_mut(&client) {
                 connection.state = JoinState::Left;
+                if mutant!(SecondJoinAccepted) {
+                    connection.state = JoinState::Unjoined;
+                }
             }
         }
         self.groups.prune(name);

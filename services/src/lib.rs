@@ -10,6 +10,7 @@
 //! |---|---|
 //! | connects the links, the ring and the services | [`executive`] |
 //! | routes deliveries and requests to the services | `dispatch` |
+//! | what the daemon does for Proxmox VE | `pmxcfs` |
 //! | the services | `admin`, `cfg`, `change`, `cmap`, `cpg`, `evs`, `quorum`, `sessions`, `votequorum` |
 //! | what all services share | `node`, `dlm`, [`event`], [`text`] |
 
@@ -30,6 +31,7 @@ pub mod executive;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod node;
+mod pmxcfs;
 mod quorum;
 mod self_fencing;
 mod sessions;

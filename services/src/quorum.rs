@@ -42,6 +42,16 @@ pub(crate) struct Quorum {
 struct Connection {
     model: Model,
     listens: bool,
+    /// What it is told instead of the provider's verdict: see [`Quorum::overrule`].
+    is_quorate: Option<bool>,
+}
+
+impl Connection {
+    /// The notification of this view for this client.
+    fn event(self, current: &QuorumView) -> Event {
+        let is_quorate = self.is_quorate.unwrap_or(current.is_quorate);
+        event(self.model, &current.view, is_quorate)
+    }
 }
 
 /// The events that a client understands.
@@ -139,6 +149,19 @@ impl Quorum {
         self.deferred.is_some()
     }
 
+    /// From now on, these clients have this quorum, whatever the provider announces. Those for which
+    /// it is news are notified.
+    pub(crate) fn overrule(&mut self, clients: &[ClientId], is_quorate: bool, out: &mut Outbox) {
+        for client in clients {
+            if let Some(connection) = self.clients.get_mut(client)
+                && connection.is_quorate.replace(is_quorate) != Some(is_quorate)
+                && connection.listens
+            {
+                out.notify(*client, event(connection.model, &self.view, is_quorate));
+            }
+        }
+    }
+
     fn notify(
         &self,
         current: &QuorumView,
@@ -147,7 +170,11 @@ impl Quorum {
     ) {
         for model in [Model::V1, Model::V0] {
             for client in self.listeners(model).filter(&is_chosen) {
-                out.notify(client, event(model, current));
+                // Whatever has overruled this connection also tells it of the loss.
+                let connection = self.clients[&client];
+                if current.is_quorate || connection.is_quorate != Some(true) {
+                    out.notify(client, connection.event(current));
+                }
             }
         }
     }
@@ -170,7 +197,7 @@ impl Quorum {
         };
         let reply = match request {
             Request::GetQuorate => Reply::GetQuorate {
-                quorate: current.is_quorate,
+                quorate: current.is_quorate && connection.is_quorate != Some(false),
             },
             Request::TrackStart { flags } => {
                 let known = connection.listens;
@@ -179,7 +206,7 @@ impl Quorum {
                     if connection.model == Model::V1 {
                         out.notify(client, node_list(&current.view, [].into(), [].into()));
                     }
-                    out.notify(client, event(connection.model, current));
+                    out.notify(client, connection.event(current));
                 }
                 Reply::TrackStart(if known { CsError::Exist } else { CsError::Ok })
             }
@@ -228,10 +255,9 @@ fn node_list(view: &View, joined: Arc<[u32]>, left: Arc<[u32]>) -> Event {
     }
 }
 
-fn event(model: Model, current: &QuorumView) -> Event {
-    let quorate = current.is_quorate;
-    let ring = current.view.client_ring();
-    let members = Arc::clone(&current.view.members);
+fn event(model: Model, view: &View, quorate: bool) -> Event {
+    let ring = view.client_ring();
+    let members = Arc::clone(&view.members);
     match model {
         Model::V0 => Event::Notification {
             quorate,

@@ -1,7 +1,6 @@
 //! Finds the clients that have stopped reading the messages of their groups.
 //!
-//! The other members of a group may wait for such a client, so it is reported. It is not
-//! disconnected: see docs/decisions/0028-proxmox.md.
+//! The other members of a group may wait for such a client, so it is reported.
 
 use std::{collections::BTreeMap, time::Duration};
 

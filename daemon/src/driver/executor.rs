@@ -119,6 +119,15 @@ impl<'a> Executor<'a> {
             Effect::Session(session, event) => self.io.admin.tell(session, event),
             Effect::ClaimsChanged => self.io.admin.outdate_claims(),
             Effect::Notify { client, event } => self.io.clients.notify(client, &event),
+            Effect::CountUnread(query) => {
+                let server = self.io.clients.server();
+                let unread = query
+                    .clients
+                    .iter()
+                    .map(|it| server.unread_events(*it))
+                    .sum();
+                self.done.push_back(Done::Unread(query, unread));
+            }
             Effect::Disconnect { client, cause } => {
                 debug!(client = client.0, %cause, "disconnecting client");
                 if cause.is_fault()

@@ -351,9 +351,16 @@ impl Connection {
         if self.last_group_event == 0 || self.state != State::Open {
             return None;
         }
-        let unread = self.queue.len() as u64 + u64::from(self.channel.unread_events());
-        let read = self.figures.events.saturating_sub(unread);
+        let read = self.figures.events.saturating_sub(self.unread_events());
         (read < self.last_group_event).then_some(read)
+    }
+
+    /// How many events the client has not read. It reads none once the connection is closing.
+    pub(super) fn unread_events(&self) -> u64 {
+        if self.state != State::Open {
+            return 0;
+        }
+        self.queue.len() as u64 + u64::from(self.channel.unread_events())
     }
 
     /// Bytes of queued events.

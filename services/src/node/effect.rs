@@ -63,6 +63,20 @@ pub enum Done {
     KeyDrawn(CommandId, Option<KeyProposal>),
     /// [`Effect::Asked`]: this node's answer.
     Answered(Asked, Bytes),
+    /// [`Effect::CountUnread`]: the sum for all its clients.
+    Unread(UnreadQuery, u64),
+}
+
+/// The question how far a process has read its events.
+#[derive(Clone, Debug)]
+pub struct UnreadQuery {
+    /// The connections to look at. A closed one has no unread events.
+    pub clients: Vec<ClientId>,
+    pub(crate) pid: u32,
+    /// The number of events that were sent before the question.
+    pub(crate) sent: u64,
+    /// The planned time since the last question.
+    pub(crate) interval: std::time::Duration,
 }
 
 /// What a change needs done with the configuration file and the key file.
@@ -249,6 +263,12 @@ pub enum DisconnectCause {
     /// Another client with this process id joins the same group, and has a higher priority.
     #[error("the client joined a group with the pid of another process")]
     ProcessIdClaimed,
+    /// The other members of its group wait for it, and have quorum without it.
+    #[error("the client has not read a change of its group for 15 s, and blocks the other nodes")]
+    BlocksGroup,
+    /// Too many events wait for it.
+    #[error("the client has too many unread events")]
+    TooFarBehind,
     /// The node leaves the ring; all clients are disconnected first.
     #[error("the node is leaving")]
     Leaving,
@@ -257,7 +277,10 @@ pub enum DisconnectCause {
 impl DisconnectCause {
     /// Whether the client is at fault.
     pub fn is_fault(self) -> bool {
-        matches!(self, Self::IgnoresFlowControl | Self::MessageTooBig)
+        matches!(
+            self,
+            Self::IgnoresFlowControl | Self::MessageTooBig | Self::BlocksGroup | Self::TooFarBehind
+        )
     }
 }
 
@@ -292,6 +315,8 @@ pub enum Effect {
     /// Put the secret of this arbiter on stable storage off the event loop, where the next load of
     /// the configuration finds it. Then submit [`Done::ArbiterSecretStored`].
     StoreArbiterSecret(ArbiterKeyId, ArbiterSecret),
+    /// Count the events that these clients have not read, and submit [`Done::Unread`].
+    CountUnread(UnreadQuery),
     /// Answer a client's request.
     Reply {
         /// The client.

@@ -138,16 +138,21 @@ impl Admission {
 
     /// All connections of the processes that have these connections, as far as their ids are known.
     pub(crate) fn of_same_processes(&self, clients: &[ClientId]) -> Vec<ClientId> {
-        let pids: Vec<u32> = clients
-            .iter()
-            .filter_map(|client| Some(self.callers.get(client)?.process.pid))
-            .filter(|&pid| pid != 0)
-            .collect();
+        let pids = clients.iter().filter_map(|client| self.pid_of(*client));
+        pids.flat_map(|pid| self.of_process(pid)).collect()
+    }
+
+    /// The id of a client's process, unless that is in a PID namespace which the daemon cannot see.
+    pub(crate) fn pid_of(&self, client: ClientId) -> Option<u32> {
+        Some(self.callers.get(&client)?.process.pid).filter(|&pid| pid != 0)
+    }
+
+    /// All connections of a process.
+    pub(crate) fn of_process(&self, pid: u32) -> impl Iterator<Item = ClientId> {
         self.callers
             .iter()
-            .filter(|(_, caller)| pids.contains(&caller.process.pid))
+            .filter(move |(_, caller)| caller.process.pid == pid)
             .map(|(&client, _)| client)
-            .collect()
     }
 
     /// Decides whether a client may send a request.

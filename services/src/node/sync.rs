@@ -68,16 +68,18 @@ pub(crate) enum SyncService {
     Votequorum = 5,
     Sessions = 16,
     SelfFencing = 17,
+    Pmxcfs = 18,
 }
 
 impl SyncService {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::Cmap,
         Self::Cfg,
         Self::Cpg,
         Self::Votequorum,
         Self::Sessions,
         Self::SelfFencing,
+        Self::Pmxcfs,
     ];
 }
 

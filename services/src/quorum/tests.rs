@@ -219,6 +219,7 @@ fn a_deferred_announcement_comes_once_unless_a_newer_one_replaces_it() {
         }
         quorum.announce_deferred(&mut out);
         quorum.announce_deferred(&mut out);
-        assert_eq!(events(out), [event(Model::V0, &announcement(is_replaced))]);
+        let QuorumView { view, is_quorate } = announcement(is_replaced);
+        assert_eq!(events(out), [event(Model::V0, &view, is_quorate)]);
     }
 }

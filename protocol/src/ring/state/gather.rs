@@ -199,7 +199,11 @@ impl Gather {
         let seq = common.installed.ring.seq;
         let has_gone_on = |member: &&Member| common.reach.rows.has_gone_on(**member, seq);
         let mut old_members = common.installed.members.iter();
-        if old_members.any(|member| has_gone_on(&member)) && !mutant!(EvictedMergesAtOnce) {
+        let mut is_evicted = old_members.any(|member| has_gone_on(&member));
+        if mutant!(EvictedMergesAtOnce) {
+            is_evicted = false;
+        }
+        if is_evicted {
             declined.extend(self.proc.iter().filter(has_gone_on));
         }
         common.reach.set_declined(declined);

@@ -336,7 +336,7 @@ fn messages_of_earlier_releases_are_read() {
     samples::check_bytes(
         "wire/topics",
         &[0],
-        [1, 2, 3, 4, 5, 6, 7, 9, 10].map(|topic| [topic]),
+        [1, 2, 3, 4, 5, 6, 7, 9, 10, 11].map(|topic| [topic]),
         |bytes| Some(vec![Topic::of(bytes)? as u8]),
     );
 }

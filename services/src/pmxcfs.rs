@@ -1,0 +1,318 @@
+//! What the daemon does for pmxcfs, the cluster file system of Proxmox VE. Nothing else in the
+//! daemon knows that program. Decision 0028 has the reasons and the worst cases.
+//!
+//! pmxcfs multicasts each write to its process group. It stores a write that is delivered, and
+//! acknowledges its own, if the last quorum event that it has read says "quorate".
+//!
+//! | rule | without it |
+//! |---|---|
+//! | It has quorum only while the nodes in its group have. | An outdated pmxcfs writes alone, on the vote of a daemon whose pmxcfs is away. |
+//! | It reads each write with the quorum that the write had: see [`feed`]. | One member acknowledges a write that the others discard. |
+//! | It is disconnected if it hangs, and the others have quorum without it. | All nodes wait for it, until their watchdogs reset them. |
+//!
+//! Invariant: any two groups that can write have a member in common, as far as any two partitions
+//! with quorum have a Proxmox host in common.
+//!
+//! A Proxmox host reports in each sync, and whenever it changes, whether its pmxcfs hangs. That is
+//! one byte, 0 or 1. A later release may append fields.
+
+mod feed;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use ipc::message::{ClientId, Event};
+use protocol::{
+    Instant, NodeId, mutant,
+    ring::{Class, Guarantee},
+};
+use tracing::info;
+use votes::{Tally, VoteState, lease::QuorumLease};
+
+use self::feed::Feed;
+use crate::{
+    cpg::Cpg,
+    node::{
+        effect::{DisconnectCause, UnreadQuery},
+        outbox::{Action, OrderedMessage, Outbox, Topic},
+        rights::Admission,
+        sync::Completion,
+    },
+    quorum::Quorum,
+    votequorum::{VoteExchange, VoteOutcome},
+};
+
+/// The process group in which the files are replicated. The name includes its terminating zero.
+pub(crate) const GROUP: &[u8] = b"pve_dcdb_v1\0";
+
+/// One node's part in these rules.
+#[derive(Debug)]
+pub(crate) struct Pmxcfs {
+    node: NodeId,
+    /// The members that have Proxmox installed, or have had a process in the group.
+    hosts: BTreeSet<u32>,
+    /// The members whose pmxcfs hangs, by their reports.
+    hung: BTreeSet<u32>,
+    /// The nodes in the group at the last count.
+    group: Vec<u32>,
+    /// The result of that count.
+    outcome: VoteOutcome,
+    /// Whether this node has quorum: see [`Self::follow_lease`].
+    has_lease: bool,
+    /// See [`Self::awaited`].
+    awaited: Vec<u32>,
+    /// The local processes that have joined the group, by process id. Usually that is one.
+    feeds: BTreeMap<u32, Feed>,
+}
+
+/// The quorum of the group.
+impl Pmxcfs {
+    pub(crate) fn new(node: NodeId) -> Self {
+        Self {
+            node,
+            hosts: BTreeSet::new(),
+            hung: BTreeSet::new(),
+            group: Vec::new(),
+            outcome: VoteOutcome::TooFew,
+            has_lease: false,
+            awaited: Vec::new(),
+            feeds: BTreeMap::new(),
+        }
+    }
+
+    /// Proxmox is installed here, so this node's vote counts only while its pmxcfs is in the group.
+    pub(crate) fn set_installed(&mut self) {
+        self.hosts.insert(self.node.get());
+    }
+
+    /// The members whose pmxcfs is not in the group, if only that keeps it from having quorum.
+    pub(crate) fn awaited(&self) -> &[u32] {
+        &self.awaited
+    }
+
+    /// Starts a sync. Returns this node's report, if it is a Proxmox host.
+    pub(crate) fn begin_sync(&mut self) -> Option<Bytes> {
+        let this = self.node.get();
+        self.hosts.retain(|node| *node == this);
+        self.hung.retain(|node| *node == this);
+        let hangs = self.hung.contains(&this);
+        self.hosts
+            .contains(&this)
+            .then(|| vec![u8::from(hangs)].into())
+    }
+
+    /// Takes a member's report, from a sync or from a message.
+    pub(crate) fn handle_report(&mut self, sender: NodeId, report: &[u8]) {
+        // This node's own report may be outdated when it comes back.
+        if sender != self.node {
+            self.hosts.insert(sender.get());
+            self.set_hung(sender, report.first() != Some(&0));
+        }
+    }
+
+    /// Whether the group has changed since the last [`count`](Self::count).
+    pub(crate) fn has_group_changed(&self, cpg: &Cpg) -> bool {
+        let nodes = cpg.nodes_in(GROUP).map(NodeId::get);
+        !nodes.eq(self.group.iter().copied())
+    }
+
+    /// Counts the votes of the group. All members do so at the same position in the total order.
+    pub(crate) fn count(&mut self, cpg: &Cpg, votes: &VoteState) {
+        self.group = cpg.nodes_in(GROUP).map(NodeId::get).collect();
+        self.hosts.extend(&self.group);
+        if self.hosts.is_empty() {
+            self.awaited.clear();
+            return;
+        }
+        self.outcome = VoteOutcome::of_some(votes, &self.tally(votes, |_| true));
+
+        let mut awaited = Vec::new();
+        if self.outcome == VoteOutcome::TooFew && votes.verdict().is_quorate() {
+            awaited.extend(self.hosts.iter().filter(|it| !self.group.contains(it)));
+        }
+        if awaited != self.awaited && !awaited.is_empty() {
+            // No warning, because this is usual for some seconds after a start.
+            info!(
+                "/etc/pve is read-only until pmxcfs has connected on more nodes: it is missing on \
+                 {}; if that lasts for over 12 s, see `systemctl status pve-cluster` there, and \
+                 `corosyncctl doctor`",
+                api::list_ids(&awaited)
+            );
+        } else if awaited != self.awaited && self.outcome == VoteOutcome::Enough {
+            info!("pmxcfs is connected on enough nodes to write to /etc/pve");
+        }
+        self.awaited = awaited;
+    }
+
+    /// Those of the chosen members that count for pmxcfs.
+    fn tally<'a>(&self, votes: &'a VoteState, is_chosen: impl Fn(u32) -> bool) -> Tally<'a> {
+        let counts = |node| {
+            if mutant!(AbsentPmxcfsVotes) {
+                return true;
+            }
+            self.group.contains(&node) || !self.hosts.contains(&node)
+        };
+        votes
+            .tally()
+            .only(|member| counts(member.node) && is_chosen(member.node))
+    }
+
+    /// Whether the writes that were left when the last ring ended may be stored. Only the members
+    /// that have stayed together have them, so these must be the side that goes on.
+    pub(crate) fn survives(&self, completion: &Completion, exchange: &VoteExchange) -> bool {
+        let Some(votes) = exchange.node().vote_state() else {
+            return false;
+        };
+        let side = self.tally(votes, |node| completion.has_stayed(node));
+        if VoteOutcome::of_some(votes, &side) == VoteOutcome::TooFew {
+            return false;
+        }
+        // With the vote of a quorum device, either half of a merged ring has enough votes. A lease
+        // without a gap shows that this half has had that vote all along.
+        let members = votes.members().iter().map(|member| member.node);
+        let mut joined = members.filter(|node| !completion.has_stayed(*node));
+        side.is_decisive() || joined.all(|node| self.has_lease && !exchange.is_incumbent(node))
+    }
+
+    /// A lease that expires while the token is late is no loss of quorum for pmxcfs. It cannot
+    /// write then anyway. And if the token returns, the members renew their leases one after the
+    /// other: the first would acknowledge a write that the others have discarded.
+    pub(crate) fn follow_lease(&mut self, now: Instant, lease: &QuorumLease) {
+        if mutant!(PmxcfsHearsLeaseGap) {
+            self.has_lease = lease.is_valid(now);
+        }
+        if !lease.awaits_token() {
+            self.has_lease = lease.is_valid(now);
+        }
+    }
+
+    /// Whether the group includes this node, and has enough votes or may get them from the device.
+    fn may_have_votes(&self) -> bool {
+        self.outcome != VoteOutcome::TooFew && self.group.contains(&self.node.get())
+    }
+}
+
+/// The local pmxcfs.
+impl Pmxcfs {
+    pub(crate) fn is_connected(&self) -> bool {
+        !self.feeds.is_empty()
+    }
+
+    /// A process has asked to join the group on this connection. That is how pmxcfs is recognised.
+    pub(crate) fn handle_join(&mut self, client: ClientId, admission: &Admission) {
+        if let Some(pid) = admission.pid_of(client) {
+            self.feeds.insert(pid, Feed::new(pid, client));
+            self.follow_connections(admission);
+        }
+    }
+
+    /// A client has connected or disconnected. pmxcfs reopens each of its connections by itself, so
+    /// it is forgotten only with the last one.
+    pub(crate) fn follow_connections(&mut self, admission: &Admission) {
+        self.feeds.retain(|&pid, feed| {
+            feed.set_connections(admission.of_process(pid).collect());
+            !feed.connections().is_empty()
+        });
+    }
+
+    /// Returns the event, unless it is one of the group for pmxcfs.
+    pub(crate) fn filter(&mut self, client: ClientId, event: Event) -> Option<Event> {
+        let may_have_votes = self.may_have_votes();
+        let Some(feed) = self.feeds.values_mut().find(|feed| feed.is_for(client)) else {
+            return Some(event);
+        };
+        feed.push(event, may_have_votes);
+        None
+    }
+
+    /// The events so far are those of a side that has not [survived](Self::survives).
+    pub(crate) fn deny_last_writes(&mut self) {
+        if mutant!(LastWritesKeepQuorum) {
+            return self.feeds.values_mut().for_each(|feed| feed.decide(true));
+        }
+        self.feeds.values_mut().for_each(|feed| feed.decide(false));
+    }
+
+    /// Sends pmxcfs what it may read now. `is_regular`: the ring is synchronised, and not ending.
+    pub(crate) fn advance(
+        &mut self,
+        now: Instant,
+        is_regular: bool,
+        quorum: &mut Quorum,
+        out: &mut Outbox,
+    ) {
+        let may_have_quorum = self.has_lease && self.may_have_votes();
+        let is_decided = is_regular && self.outcome != VoteOutcome::Undecided;
+        for feed in self.feeds.values_mut() {
+            if is_decided {
+                feed.decide(may_have_quorum);
+            }
+            // While that is open, pmxcfs can lose quorum, but not gain it.
+            let is_quorate = may_have_quorum && (is_decided || feed.was_told_quorate());
+            feed.send(now, is_quorate, quorum, out);
+        }
+        let hangs = self.feeds.values().any(|it| it.hung_for() >= REPORT_AFTER);
+        if self.set_hung(self.node, hangs) {
+            let report = vec![Topic::Pmxcfs as u8, u8::from(hangs)].into();
+            out.send(OrderedMessage::own(
+                Class::Control,
+                Guarantee::Agreed,
+                report,
+            ));
+        }
+    }
+
+    /// Returns whether that is news.
+    fn set_hung(&mut self, node: NodeId, hangs: bool) -> bool {
+        if hangs {
+            self.hung.insert(node.get())
+        } else {
+            self.hung.remove(&node.get())
+        }
+    }
+
+    /// The daemon has counted the unread events of pmxcfs. `can_read` is false while the ring does
+    /// not deliver: pmxcfs may then be repeating a send that flow control refuses.
+    pub(crate) fn handle_unread(&mut self, query: &UnreadQuery, unread: u64, can_read: bool) {
+        if let Some(feed) = self.feeds.get_mut(&query.pid) {
+            feed.handle_unread(query, unread, can_read);
+        }
+    }
+
+    /// Disconnects a pmxcfs that has blocked its group for too long. It loses the writes that it has
+    /// not read, so the members that have read them must have quorum.
+    pub(crate) fn disconnect_hung(&self, votes: &VoteState, out: &mut Outbox) {
+        if mutant!(HungPmxcfsStays) {
+            return;
+        }
+        let is_dispensable = || {
+            if mutant!(NeededPmxcfsDisconnected) {
+                return true;
+            }
+            let readers = self.tally(votes, |node| !self.hung.contains(&node));
+            readers.verdict().is_quorate()
+        };
+        for feed in self.feeds.values() {
+            if feed.hung_for() >= DISCONNECT_AFTER && is_dispensable() {
+                for &client in feed.connections() {
+                    out.push(Action::Evict(client, DisconnectCause::BlocksGroup));
+                }
+            }
+        }
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
+        self.feeds.values().filter_map(Feed::poll_timeout).min()
+    }
+}
+
+/// A reload can keep a healthy pmxcfs busy for several seconds, and Proxmox' watchdog may reset the
+/// nodes that have waited for 45 s.
+const DISCONNECT_AFTER: Duration = Duration::from_secs(15);
+
+/// All members get a change of the group at the same time. So each one that hangs has said so well
+/// before the first is disconnected.
+const REPORT_AFTER: Duration = Duration::from_secs(5);
