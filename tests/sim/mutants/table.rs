@@ -19,6 +19,15 @@ macro_rules! scenario {
 pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
     use Mutant as M;
     match mutant {
+        M::OwnMessageAtOnce | M::LastWritesKeepQuorum => scenario!(the_writer_is_cut_off),
+        M::AbsentPmxcfsVotes => scenario!(an_outdated_pmxcfs_is_alone),
+        M::QuorumOvertakesWrites => scenario!(pmxcfs_sleeps_through_an_eviction),
+        M::PmxcfsHearsLeaseGap => scenario!(the_switch_returns_at_the_last_moment),
+        M::HungPmxcfsStays => scenario!(a_disk_hangs_and_another_node_restarts),
+        M::NeededPmxcfsDisconnected => scenario!(the_only_witness_hangs),
+        M::LastMessagesAtOnce => scenario!(a_ring_ends_before_the_lease),
+        M::EvictedMergesAtOnce => scenario!(an_evicted_sender_resumes),
+        M::SecondJoinAccepted => scenario!(a_client_joins_again_after_its_leave),
         M::OneVisitStability | M::DuplicateTokenCounts | M::AruRaisedByOthers => {
             scenario!(what_counts_as_held_by_all_is_held_by_all)
         }

@@ -20,7 +20,7 @@ use protocol::{
 };
 use services::{
     event::EventPosition,
-    executive::{Done, Executive},
+    executive::{Done, Executive, NodeInput},
 };
 
 use crate::{
@@ -44,6 +44,7 @@ mod links;
 mod machines;
 mod manual_mode;
 pub mod matrix;
+mod programs;
 mod progress;
 mod queries;
 mod script;
@@ -158,6 +159,8 @@ pub struct Options {
     pub trace_datagrams: bool,
     /// The speed of the machines.
     pub hosts: HostCosts,
+    /// So many of the first nodes have Proxmox VE installed.
+    pub proxmox_hosts: usize,
 }
 
 impl Default for Options {
@@ -189,6 +192,7 @@ impl Default for Options {
             crash_notifiers: false,
             trace_datagrams: false,
             hosts: HostCosts::FAST,
+            proxmox_hosts: 0,
         }
     }
 }
@@ -326,6 +330,7 @@ pub struct World {
     clients: BTreeMap<ClientId, Client>,
     clients_made: u64,
     sessions: connections::SessionConnections,
+    programs: programs::Programs,
     /// One for each link.
     networks: Vec<Network>,
     arrivals: Vec<Arrival>,
@@ -395,6 +400,7 @@ impl World {
             clients: BTreeMap::new(),
             clients_made: 0,
             sessions: connections::SessionConnections::default(),
+            programs: programs::Programs::default(),
             networks,
             arrivals: Vec::new(),
             outgoing: Vec::new(),
@@ -552,6 +558,9 @@ impl World {
         let now = node.clock.local(self.now).max(node.latest);
         node.latest = now;
         let mut executive = create(boot, now);
+        if index < self.options.proxmox_hosts {
+            executive.handle(now, NodeInput::ProxmoxInstalled);
+        }
         if !self.is_manual {
             executive.ring_trace().switch_on();
         }

@@ -127,6 +127,12 @@ pub struct Outgoing {
 pub enum ClientInput {
     /// The client has connected.
     Joined(ClientId),
+    /// A model of a program has connected to this service.
+    Program(
+        ClientId,
+        ipc::message::Service,
+        services::executive::ClientProcess,
+    ),
     /// A request of the client, with the number of the message that it completes.
     Request(ClientId, Request, Option<u64>),
     /// The client has disconnected.
@@ -153,7 +159,10 @@ impl ClientInput {
     /// The client that the input belongs to.
     pub fn client(&self) -> ClientId {
         match self {
-            Self::Joined(client) | Self::Request(client, ..) | Self::Gone(client) => *client,
+            Self::Joined(client)
+            | Self::Program(client, ..)
+            | Self::Request(client, ..)
+            | Self::Gone(client) => *client,
             Self::Operator(_) | Self::Command(..) | Self::Session(..) => OPERATOR,
             Self::Listener => LISTENER,
         }

@@ -343,6 +343,7 @@ fn options(rng: &mut Rng) -> Options {
     let timing = Timing::for_token(Duration::from_millis(token));
     let heartbeat = timing.peer_timeout / u32::try_from(rng.range(4..8)).expect("few");
     Options {
+        proxmox_hosts: 0,
         arbiters: Vec::new(),
         preferred: None,
         timing: Timing {

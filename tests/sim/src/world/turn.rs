@@ -220,6 +220,10 @@ impl World {
                         NodeInput::Client(client, ClientChange::Joined(cpg, ClientProcess::ROOT)),
                     );
                 }
+                ClientInput::Program(client, service, process) => {
+                    let joined = ClientChange::Joined(service, process);
+                    executive.handle(now, NodeInput::Client(client, joined));
+                }
                 ClientInput::Operator(request) => {
                     executive.handle(
                         now,
@@ -313,6 +317,9 @@ impl World {
                 continue;
             }
 
+            let Some(effect) = self.on_programs(index, effect) else {
+                continue;
+            };
             match &effect {
                 Effect::Notify { event, .. } => self.check_views(index, executive, event),
                 Effect::Disconnect { .. } => self.nodes[index].views.forget_cpg(),
@@ -345,6 +352,7 @@ impl World {
             match effect {
                 Effect::Transmit => self.transmit(index, executive),
                 Effect::Session(session, event) => self.sessions.events.push((session, event)),
+                Effect::CountUnread(_) => unreachable!("handled for the programs"),
                 Effect::ClaimsChanged => {}
                 Effect::StoreArbiterSecret(..) => unreachable!("all nodes have the secrets"),
                 Effect::Claim { to, datagram } => self.send_claim(index, to, &datagram),

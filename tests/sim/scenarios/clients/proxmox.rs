@@ -1,0 +1,103 @@
+//! Proxmox' cluster file system: no acknowledged write is lost, and a hung node costs only itself.
+
+mod plans;
+
+use std::{collections::BTreeMap, env, panic};
+
+use sim::proxmox::Round;
+
+#[test]
+fn a_node_that_is_cut_off_acknowledges_no_write() {
+    plans::the_writer_is_cut_off();
+}
+
+#[test]
+fn a_daemon_without_its_pmxcfs_helps_nobody_to_write() {
+    plans::an_outdated_pmxcfs_is_alone();
+}
+
+#[test]
+fn a_pmxcfs_that_reads_late_acknowledges_no_write_of_a_minority() {
+    plans::pmxcfs_sleeps_through_an_eviction();
+}
+
+#[test]
+fn a_gap_in_the_leases_makes_no_pmxcfs_leave() {
+    plans::the_switch_returns_at_the_last_moment();
+}
+
+#[test]
+fn a_hung_pmxcfs_blocks_the_others_for_less_than_twenty_seconds() {
+    plans::a_disk_hangs_and_another_node_restarts();
+}
+
+#[test]
+fn a_hung_pmxcfs_that_is_needed_for_quorum_keeps_its_writes() {
+    plans::the_only_witness_hangs();
+}
+
+#[test]
+fn any_client_hears_of_a_lost_quorum_before_its_last_message() {
+    plans::a_ring_ends_before_the_lease();
+}
+
+#[test]
+fn any_client_has_time_to_read_of_its_eviction() {
+    plans::an_evicted_sender_resumes();
+}
+
+#[test]
+fn a_second_join_is_refused() {
+    plans::a_client_joins_again_after_its_leave();
+}
+
+#[test]
+fn a_voter_without_proxmox_counts_for_the_group() {
+    let mut round = Round::with_faults(plans::THREE, "kill:2:10:0");
+    round.options.proxmox_hosts = 2;
+    assert!(plans::gaps(&round)[0] < 2);
+}
+
+#[test]
+fn the_group_is_counted_by_votes_and_with_the_arbiter() {
+    let mut round = Round::with_faults(plans::THREE, "kill:2:10:0 kill:3:10:0");
+    assert!(plans::gaps(&round)[0] >= 10);
+    round.options.votes = vec![3, 1, 1];
+    assert!(plans::gaps(&round)[0] < 2);
+    assert!(plans::gaps(&Round::with_faults(plans::PAIR, "kill:1:10:0"))[1] < 2);
+}
+
+/// `FROM` and `SEEDS` choose the rounds, and `FAULTS` replaces their faults.
+#[test]
+fn random() {
+    let number = |name| env::var(name).ok()?.parse::<u64>().ok();
+    let from = number("FROM").unwrap_or(0);
+    let seeds = number("SEEDS").unwrap_or(16);
+    let mut excused = BTreeMap::<_, Vec<u64>>::new();
+    let mut failed = Vec::new();
+    for seed in from..from + seeds {
+        let Ok(faults) = env::var("FAULTS") else {
+            match panic::catch_unwind(|| Round::draw(seed).play()) {
+                Ok(Ok(result)) => {
+                    if let Some(excuse) = result.excuse {
+                        excused.entry(excuse).or_default().push(seed);
+                    }
+                    continue;
+                }
+                Ok(Err(story)) => println!("{story}\nShrunk: {}", Round::draw(seed).shrink(&story)),
+                // The simulator has printed the command.
+                Err(_) => {}
+            }
+            failed.push(seed);
+            continue;
+        };
+        let result = Round::with_faults(seed, &faults).play();
+        println!("seed {seed}: {result:.1?}");
+        failed.extend(result.is_err().then_some(seed));
+    }
+    println!(
+        "{seeds} rounds, {} failed; excused: {excused:?}",
+        failed.len()
+    );
+    assert_eq!(failed, [0; 0], "seeds that fail");
+}

@@ -1,0 +1,197 @@
+//! Rounds that each need one rule. The mutation tests run them, too.
+
+use std::time::Duration;
+
+use ipc::message::{
+    ClientId, CsError, Event, Reply, Request, Service,
+    cpg::{self, GroupName},
+    quorum::{self, TrackFlags},
+};
+use sim::{proxmox::Round, seed, world::World};
+
+/// Seeds for these clusters with the timeouts of Proxmox. Each eighth seed has the same cluster.
+pub(crate) const THREE: u64 = 0;
+pub(crate) const FIVE: u64 = 2;
+pub(crate) const PAIR: u64 = 3;
+
+/// Plays a round in which no write may be lost, with or without an excuse. Returns the longest gap
+/// of each node, in whole seconds.
+pub(crate) fn gaps(round: &Round) -> Vec<u64> {
+    let result = round
+        .play()
+        .unwrap_or_else(|story| panic!("{story}\n{round}"));
+    assert!(
+        result.excuse.is_none(),
+        "acknowledged writes: {result:?}\n{round}"
+    );
+    result.gaps.iter().map(Duration::as_secs).collect()
+}
+
+fn play(cluster: u64, times: u64, faults: &str) {
+    for time in 0..times {
+        gaps(&Round::with_faults(cluster + 8 * time, faults));
+    }
+}
+
+pub(crate) fn the_writer_is_cut_off() {
+    play(THREE, 4, "cut:1:9:0");
+    play(FIVE, 1, "split:1:9:0");
+    play(PAIR, 2, "cut:2:9:0");
+}
+
+/// Node 2 is outdated, and has quorum with node 3, whose pmxcfs is away.
+pub(crate) fn an_outdated_pmxcfs_is_alone() {
+    play(THREE, 1, "kill:3:30:0 restart:2:8:2 restart:1:16:9");
+    play(THREE, 1, "kill:1:6:0 kill:2:10:3 kill:3:10:3");
+    play(THREE, 1, "crash:2:11.4:0 cut:1:7.3:6.8");
+}
+
+/// When it wakes, its last write, the loss of quorum and the return all wait for it.
+pub(crate) fn pmxcfs_sleeps_through_an_eviction() {
+    play(THREE, 4, "cut:1:9:0 hang:1:12:1");
+}
+
+/// The token returns after the leases have expired, and before the ring ends. A pmxcfs that
+/// discarded a write would leave, and need at least 6 s more.
+pub(crate) fn the_switch_returns_at_the_last_moment() {
+    for tenths in 56..63 {
+        let faults = format!("switch:1:{}:0", f64::from(tenths) / 10.0);
+        let gaps = gaps(&Round::with_faults(THREE, &faults));
+        assert!(
+            gaps.iter().all(|gap| *gap < 9),
+            "gaps: {gaps:?} after {faults}"
+        );
+    }
+}
+
+pub(crate) fn a_disk_hangs_and_another_node_restarts() {
+    for (seed, faults) in [
+        (THREE, "disk:3:40:0 restart:2:1:2"),
+        (FIVE, "disk:3:40:0 hang:4:40:1 restart:2:1:2"),
+    ] {
+        let gaps = gaps(&Round::with_faults(seed, faults));
+        assert!(
+            gaps[..2].iter().all(|gap| *gap < 20),
+            "gaps: {gaps:?} after {faults}"
+        );
+    }
+}
+
+/// Of the next group, only the hung pmxcfs was sent the last writes of node 1.
+pub(crate) fn the_only_witness_hangs() {
+    play(THREE, 1, "restart:2:40:0 hang:3:33:3 power:1:45:6");
+    play(
+        THREE,
+        1,
+        "hang:3:25:0 hang:1:28:2 hang:2:28:2 restart:2:1:3",
+    );
+}
+
+/// A client on node a that is no pmxcfs, with its connections to quorum and to cpg.
+fn ordinary_client() -> (World, [ClientId; 2]) {
+    let mut world = World::started(
+        seed!(),
+        ["a", "b", "c", "d", "e"],
+        Round::draw(FIVE).options,
+    );
+    world.run_for(Duration::from_secs(8));
+    let [votes, group] =
+        [Service::Quorum, Service::Cpg].map(|it| world.open(0, it, 7).expect("it runs"));
+    let flags = TrackFlags::CHANGES;
+    world.request(
+        votes,
+        Request::Quorum(quorum::Request::TrackStart { flags }),
+    );
+    assert_eq!(join(&mut world, group), CsError::Ok);
+    (world, [votes, group])
+}
+
+fn join(world: &mut World, client: ClientId) -> CsError {
+    let group = GroupName::new(b"ordinary");
+    world.request(
+        client,
+        Request::Cpg(cpg::Request::Join {
+            group,
+            pid: 7,
+            flags: 0,
+        }),
+    );
+    world.run_for(Duration::from_millis(10));
+    match std::iter::from_fn(|| world.read_reply(client)).last() {
+        Some(Reply::Cpg(cpg::Reply::Join(result))) => result,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Node a holds the token after the join, and sends a message that reaches nobody.
+fn send_in_vain(world: &mut World, client: ClientId) {
+    world.cut(["a"], ["b", "c", "d", "e"]);
+    let message = vec![0].into();
+    world.request(
+        client,
+        Request::Cpg(cpg::Request::Multicast {
+            guarantee: 2,
+            message,
+        }),
+    );
+    world.run_for(Duration::from_millis(1));
+}
+
+/// The client needs `delay` to wake up, and reads its quorum events first.
+fn expect_message_without_quorum(
+    world: &mut World,
+    [votes, group]: [ClientId; 2],
+    delay: Duration,
+) {
+    let end = world.now() + Duration::from_secs(30);
+    let mut is_quorate = true;
+    while world.now() < end {
+        world.run_until_news(end);
+        world.run_for(delay);
+        while let Some(event) = world.read_event(votes) {
+            is_quorate = matches!(
+                event,
+                Event::Quorum(quorum::Event::Notification { quorate: true, .. })
+            );
+        }
+        while let Some(event) = world.read_event(group) {
+            if matches!(event, Event::Cpg(cpg::Event::Deliver { .. })) {
+                return assert!(!is_quorate, "acknowledgement: no quorum has the message");
+            }
+        }
+    }
+    panic!("the message has not come back");
+}
+
+/// Nodes a and b form their ring while their leases are still valid, because they see the others
+/// crash.
+pub(crate) fn a_ring_ends_before_the_lease() {
+    let (mut world, clients) = ordinary_client();
+    send_in_vain(&mut world, clients[1]);
+    world.heal();
+    ["c", "d", "e"]
+        .into_iter()
+        .for_each(|name| world.crash(name));
+    expect_message_without_quorum(&mut world, clients, Duration::ZERO);
+}
+
+pub(crate) fn an_evicted_sender_resumes() {
+    let (mut world, clients) = ordinary_client();
+    send_in_vain(&mut world, clients[1]);
+    world.pause("a", Duration::from_secs(10));
+    world.heal();
+    expect_message_without_quorum(&mut world, clients, Duration::from_millis(100));
+}
+
+pub(crate) fn a_client_joins_again_after_its_leave() {
+    let (mut world, [_, client]) = ordinary_client();
+    world.request(
+        client,
+        Request::Cpg(cpg::Request::Leave {
+            group: None,
+            pid: 7,
+        }),
+    );
+    world.run_for(Duration::from_millis(10));
+    assert_eq!(join(&mut world, client), CsError::Exist);
+}

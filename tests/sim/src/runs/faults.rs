@@ -1,0 +1,175 @@
+//! One or two faults that end by themselves, for the runs that an application judges.
+//!
+//! The text form of a fault is `kind:node:seconds:start`. For example, `cut:2:7.5:3` cuts node 2
+//! off for 7.5 s, from the third second of the round on.
+
+use std::{fmt, str::FromStr, time::Duration};
+
+use crate::{network::Quality, rng::Rng, world::World};
+
+/// What goes wrong.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum FaultKind {
+    /// The node reaches no other.
+    Cut,
+    /// What it sends is lost.
+    Mute,
+    /// What is sent to it is lost.
+    Deaf,
+    /// A quarter of its packets is lost, in both directions.
+    Loss,
+    /// It and the next node reach only each other.
+    Split,
+    /// No node reaches any other.
+    Switch,
+    /// Its daemon is paused.
+    Stall,
+    /// Its application is paused.
+    Hang,
+    /// Both are.
+    Freeze,
+    /// Its daemon is killed.
+    Crash,
+    /// Its daemon is stopped in an orderly way.
+    Restart,
+    /// Its application is killed.
+    Kill,
+    /// It loses power.
+    Power,
+    /// Its disk hangs, and with it the application.
+    Disk,
+}
+
+impl FaultKind {
+    const ALL: [Self; 14] = [
+        Self::Cut,
+        Self::Mute,
+        Self::Deaf,
+        Self::Loss,
+        Self::Split,
+        Self::Switch,
+        Self::Stall,
+        Self::Hang,
+        Self::Freeze,
+        Self::Crash,
+        Self::Restart,
+        Self::Kill,
+        Self::Power,
+        Self::Disk,
+    ];
+
+    /// Whether it leaves all processes alone.
+    pub fn is_of_network(self) -> bool {
+        use FaultKind::{Cut, Deaf, Loss, Mute, Split, Switch};
+        matches!(self, Cut | Mute | Deaf | Loss | Split | Switch)
+    }
+
+    fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+}
+
+/// One fault of a round.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct TimedFault {
+    /// What goes wrong.
+    pub kind: FaultKind,
+    /// The index of its node.
+    pub node: usize,
+    /// Its length.
+    pub lasts: Duration,
+    /// Its start, from that of the round.
+    pub start: Duration,
+}
+
+impl TimedFault {
+    /// Draws one fault, or two that overlap. Most lengths are near one of the `timeouts`.
+    pub fn draw(dice: &mut Rng, nodes: usize, timeouts: &[Duration]) -> Vec<Self> {
+        let one = |dice: &mut Rng, start| {
+            let per_mille = if dice.chance(700) {
+                900..1_100
+            } else {
+                50..1_700
+            };
+            let timeout_ms = api::milliseconds(*dice.pick(timeouts));
+            Self {
+                kind: *dice.pick(&FaultKind::ALL),
+                node: dice.index(nodes),
+                lasts: Duration::from_millis(timeout_ms * dice.range(per_mille) / 1_000),
+                start,
+            }
+        };
+        let first = one(dice, Duration::ZERO);
+        if dice.chance(250) {
+            return vec![first];
+        }
+        let start = Duration::from_millis(dice.below(api::milliseconds(first.lasts)));
+        vec![first, one(dice, start)]
+    }
+
+    /// Its end, from the start of the round.
+    pub fn end(self) -> Duration {
+        self.start + self.lasts
+    }
+
+    /// Whether it is active at this time of the round.
+    pub fn is_active(self, time: Duration) -> bool {
+        (self.start..self.end()).contains(&time)
+    }
+
+    /// Applies a fault of the network to a healed one. Other kinds do nothing here.
+    pub fn disturb(self, world: &mut World) {
+        let nodes = world.nodes().len();
+        let is_apart = |node| node == self.node || node == (self.node + 1) % nodes;
+        let lossy = Quality {
+            loss: 250,
+            ..world.options.quality
+        };
+        let paths = (0..nodes).flat_map(|from| (0..nodes).map(move |to| (from, to)));
+        for (from, to) in paths.filter(|(from, to)| from != to) {
+            let is_own = from == self.node || to == self.node;
+            match self.kind {
+                FaultKind::Cut if is_own => world.cut_path(from, to),
+                FaultKind::Mute if from == self.node => world.cut_path(from, to),
+                FaultKind::Deaf if to == self.node => world.cut_path(from, to),
+                FaultKind::Split if is_apart(from) != is_apart(to) => world.cut_path(from, to),
+                FaultKind::Switch => world.cut_path(from, to),
+                FaultKind::Loss if is_own => world.network().set_path(from, to, lossy),
+                _ => {}
+            }
+        }
+    }
+}
+
+impl fmt::Display for TimedFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let lasts = self.lasts.as_secs_f64();
+        let start = self.start.as_secs_f64();
+        write!(
+            f,
+            "{}:{}:{lasts:.3}:{start:.3}",
+            self.kind.name(),
+            self.node + 1
+        )
+    }
+}
+
+impl FromStr for TimedFault {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let seconds = |word: &str| Duration::try_from_secs_f64(word.parse().ok()?).ok();
+        let parse = || {
+            let [kind, node, lasts, start] = text.split(':').collect::<Vec<_>>()[..] else {
+                return None;
+            };
+            Some(Self {
+                kind: FaultKind::ALL.into_iter().find(|it| it.name() == kind)?,
+                node: node.parse::<usize>().ok()?.checked_sub(1)?,
+                lasts: seconds(lasts)?,
+                start: seconds(start)?,
+            })
+        };
+        parse().ok_or_else(|| format!("`{text}` is not kind:node:seconds:start"))
+    }
+}

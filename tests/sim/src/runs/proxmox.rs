@@ -1,0 +1,260 @@
+//! Rounds of faults on a Proxmox cluster, judged by the history of a model of pmxcfs.
+//!
+//! After a round, all nodes must write again, have the same database, and lack no write that any
+//! of them has acknowledged. A lock of Proxmox is such a write, so it cannot have had two holders.
+
+mod cluster;
+mod ledger;
+mod process;
+mod replica;
+
+use std::{fmt, time::Duration};
+
+use protocol::Instant;
+
+use self::{
+    cluster::{Cluster, START},
+    ledger::{Acknowledgement, Ledger},
+};
+use crate::{
+    arbitration,
+    faults::TimedFault,
+    rng::Rng,
+    world::{Options, Seed, Timing},
+};
+
+/// A cluster and its faults.
+#[derive(Clone, Debug)]
+pub struct Round {
+    seed: u64,
+    nodes: usize,
+    /// The settings of the daemons.
+    pub options: Options,
+    faults: Vec<TimedFault>,
+    /// The longest time that pmxcfs needs for one event, and that a writer waits between two writes.
+    event_time_max: Duration,
+    write_pause_max: Duration,
+}
+
+/// A round that has kept the promise.
+#[derive(Debug)]
+pub struct RoundResult {
+    /// Why a write was lost all the same.
+    pub excuse: Option<Excuse>,
+    /// For each Proxmox host, the longest time between two acknowledged writes.
+    pub gaps: Vec<Duration>,
+}
+
+/// The limits of the promise in `docs/reference/guarantees.md`. None applies to a single fault.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Excuse {
+    /// Each member of the next group that was sent the write crashed or hung before it had stored it.
+    NotStored,
+    /// The second fault struck while the write was being delivered, and cost those members their
+    /// quorum before they had stored it. Decision 0031 shows why no rule can prevent that.
+    QuorumLostFirst,
+    /// The two nodes of a pair had quorum in turn.
+    PairInTurn,
+}
+
+/// A rotation of the token, with some retransmissions.
+const DELIVERY_MAX: Duration = Duration::from_millis(50);
+
+/// All nodes must write again within this time after the last fault.
+const RECOVERY_MAX: Duration = Duration::from_secs(30);
+
+impl Round {
+    /// The round of a seed. Of four seeds, two have three nodes, one has five, and one has two and
+    /// an arbiter. The first four of eight have the timeouts of the file that pvecm writes.
+    pub fn draw(seed: u64) -> Self {
+        let mut dice = Rng::new(seed);
+        let nodes = [3, 3, 5, 2][(seed % 4) as usize];
+        let mut options = arbitration::options(nodes, &[0]);
+        if nodes > 2 {
+            options.quorum = Some(votes::Options::default());
+            options.arbiters.clear();
+        }
+        if seed % 8 < 4 {
+            let token = Duration::from_millis(3_000 + 125 * (nodes as u64 - 2));
+            options.timing = Timing::compatible(token);
+        }
+        options.window_size = 512;
+        options.max_messages = 256;
+        options.groups.clear();
+        options.proxmox_hosts = nodes;
+        let timeouts = [
+            options.timing.token_timeout,
+            options.timing.peer_timeout,
+            options.timing.peer_timeout + process::RECONNECT,
+            process::RECONNECT,
+            Duration::from_secs(15),
+        ];
+        Self {
+            seed,
+            nodes,
+            options,
+            faults: TimedFault::draw(&mut dice, nodes, &timeouts),
+            event_time_max: Duration::from_micros(*dice.pick(&[50, 500, 5_000])),
+            write_pause_max: Duration::from_millis(*dice.pick(&[120, 400, 1_000])),
+        }
+    }
+
+    /// The cluster of a seed with other faults, in their [text form](crate::faults).
+    pub fn with_faults(seed: u64, faults: &str) -> Self {
+        let faults = faults
+            .split_whitespace()
+            .map(|it| it.parse().expect("a fault"));
+        Self {
+            faults: faults.collect(),
+            ..Self::draw(seed)
+        }
+    }
+
+    fn repetition(&self) -> Seed {
+        Seed {
+            value: self.seed,
+            repeat: self.to_string(),
+        }
+    }
+
+    /// Plays the round.
+    ///
+    /// # Errors
+    /// The promise is broken. The text begins with the name of the property.
+    pub fn play(&self) -> Result<RoundResult, String> {
+        let mut cluster = Cluster::start(self);
+        let last = self.faults.iter().map(|fault| fault.end()).max();
+        cluster.run_for(START + last.unwrap_or_default());
+        await_writes(&mut cluster)?;
+        cluster.are_writers_on = false;
+        let database =
+            |cluster: &Cluster<'_>, node: usize| cluster.hosts[node].process.replica.database;
+        let hosts = 0..cluster.hosts.len();
+        let are_equal = (0..RECOVERY_MAX.as_secs()).any(|_| {
+            cluster.run_for(Duration::from_secs(1));
+            // pmxcfs may store the writes of different nodes in different orders after a sync.
+            let files = |node| cluster.around.ledger.writes(database(&cluster, node));
+            hosts.clone().all(|node| files(node) == files(0))
+        });
+        if !are_equal {
+            return Err("same files: the databases differ".to_owned());
+        }
+        cluster.around.world.check_invariants();
+
+        let ledger = &cluster.around.ledger;
+        let mut excuse = None;
+        if let Some([older, newer]) = ledger.fork(database(&cluster, 0)) {
+            let story =
+                || format!("acknowledged writes: only one is left of {older:?} and {newer:?}");
+            excuse = Some(self.excuse(older, newer, ledger).ok_or_else(story)?);
+        }
+        let gaps = hosts.map(|node| longest_gap(ledger, node)).collect();
+        Ok(RoundResult { excuse, gaps })
+    }
+
+    /// Why the group that has acknowledged `newer` was allowed to lack `older`.
+    fn excuse(
+        &self,
+        older: &Acknowledgement,
+        newer: &Acknowledgement,
+        ledger: &Ledger,
+    ) -> Option<Excuse> {
+        if self.faults.len() < 2 {
+            return None;
+        }
+        if self.nodes == 2 && ledger.quorate_alone.len() == 2 {
+            return Some(Excuse::PairInTurn);
+        }
+        let mut common = older.group.clone();
+        common.retain(|node| newer.group.contains(node));
+        let has_stored = |node: &usize| ledger.stored.contains(&(older.write, *node));
+        if common.is_empty() || common.iter().any(has_stored) {
+            return None;
+        }
+        let sent = older.write.sent.since(Instant::ZERO + START);
+        let acknowledged = older.at.since(Instant::ZERO + START);
+        // A member that runs is at most a few events behind the writer.
+        let read = acknowledged + 20 * self.event_time_max + DELIVERY_MAX;
+        common.retain(|&node| {
+            let mut faults = self.faults.iter().filter(|it| !it.kind.is_of_network());
+            !faults.any(|it| it.node == node && it.start <= read && sent <= it.end())
+        });
+        if common.is_empty() {
+            return Some(Excuse::NotStored);
+        }
+        let has_struck = |fault: &TimedFault| fault.start.abs_diff(acknowledged) <= DELIVERY_MAX;
+        let has_lost_quorum = |node| ledger.discarded.get(node) > Some(&older.at);
+        (self.faults[1..].iter().any(has_struck) && common.iter().all(has_lost_quorum))
+            .then_some(Excuse::QuorumLostFirst)
+    }
+
+    /// A round that fails like this one, with fewer and shorter faults if possible.
+    #[must_use]
+    pub fn shrink(self, story: &str) -> Self {
+        let property = story.split(':').next().unwrap_or_default();
+        let mut smaller = Vec::new();
+        for (index, fault) in self.faults.iter().enumerate() {
+            let mut without = self.clone();
+            without.faults.remove(index);
+            smaller.insert(0, without);
+            let seconds = fault.lasts.as_secs() * 3 / 4;
+            if seconds > 0 {
+                let mut shorter = self.clone();
+                shorter.faults[index].lasts = Duration::from_secs(seconds);
+                smaller.push(shorter);
+            }
+        }
+        let fails = |round: &Self| round.play().is_err_and(|it| it.starts_with(property));
+        smaller
+            .into_iter()
+            .find(fails)
+            .map_or(self, |it| it.shrink(story))
+    }
+}
+
+/// The command that repeats it.
+impl fmt::Display for Round {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let faults: Vec<String> = self.faults.iter().map(ToString::to_string).collect();
+        write!(
+            f,
+            "FROM={} SEEDS=1 FAULTS='{}' cargo test --workspace --test simulator -- proxmox::random",
+            self.seed,
+            faults.join(" ")
+        )
+    }
+}
+
+/// Runs until each node has completed a new write in a group of all.
+fn await_writes(cluster: &mut Cluster<'_>) -> Result<(), String> {
+    let since = cluster.around.world.now();
+    let hosts = cluster.hosts.len();
+    loop {
+        let acknowledged = cluster.around.ledger.acknowledged.iter().rev();
+        let new = acknowledged.take_while(|it| it.at > since);
+        let new = new.filter(|it| it.write.sent > since && it.group.len() == hosts);
+        let Some(node) = (0..hosts).find(|node| new.clone().all(|it| it.write.node != *node))
+        else {
+            return Ok(());
+        };
+        if cluster.around.world.now().since(since) >= RECOVERY_MAX {
+            return Err(format!(
+                "recovery: node {} does not write with all others",
+                node + 1
+            ));
+        }
+        cluster.run_for(Duration::from_millis(500));
+    }
+}
+
+fn longest_gap(ledger: &Ledger, node: usize) -> Duration {
+    let own = ledger
+        .acknowledged
+        .iter()
+        .filter(|it| it.write.node == node);
+    let gaps = own
+        .clone()
+        .zip(own.skip(1))
+        .map(|(one, next)| next.at.since(one.at));
+    gaps.max().unwrap_or_default()
+}

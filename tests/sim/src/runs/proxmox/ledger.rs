@@ -1,0 +1,85 @@
+//! What the replicas have stored and acknowledged.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::Instant;
+
+/// A write, such as a new directory or a lock.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) struct Write {
+    pub(super) node: usize,
+    pub(super) sent: Instant,
+}
+
+/// The content of a database. Equal sequences of writes give equal values.
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) struct Database {
+    /// The number of writes, and the second of the last one. The higher wins a synchronisation.
+    pub(super) version: (u32, u64),
+    /// Its position in [`Ledger::steps`]; `None` if it is empty.
+    last: Option<usize>,
+}
+
+/// A write has succeeded.
+#[derive(Clone, Debug)]
+pub(super) struct Acknowledgement {
+    pub(super) write: Write,
+    pub(super) at: Instant,
+    /// The writer's database with that write, and the nodes in its group.
+    pub(super) database: Database,
+    pub(super) group: Vec<usize>,
+}
+
+/// The history of a run.
+#[derive(Debug, Default)]
+pub(super) struct Ledger {
+    /// Each database is an earlier one and a write.
+    steps: Vec<(Database, Write)>,
+    positions: BTreeMap<(Database, Write), usize>,
+    /// The nodes that have stored each write when it was delivered.
+    pub(super) stored: BTreeSet<(Write, usize)>,
+    pub(super) acknowledged: Vec<Acknowledgement>,
+    /// When each node has last been delivered a write without quorum.
+    pub(super) discarded: BTreeMap<usize, Instant>,
+    /// The nodes whose pmxcfs has had quorum alone, since the first write.
+    pub(super) quorate_alone: BTreeSet<usize>,
+}
+
+impl Ledger {
+    /// A node stores a write. Returns its new database.
+    pub(super) fn store(&mut self, node: usize, database: Database, write: Write) -> Database {
+        self.stored.insert((write, node));
+        let position = self.positions.entry((database, write)).or_insert_with(|| {
+            self.steps.push((database, write));
+            self.steps.len() - 1
+        });
+        Database {
+            version: (
+                database.version.0 + 1,
+                write.sent.since(Instant::ZERO).as_secs(),
+            ),
+            last: Some(*position),
+        }
+    }
+
+    pub(super) fn writes(&self, database: Database) -> BTreeSet<Write> {
+        let positions = std::iter::successors(database.last, |it| self.steps[*it].0.last);
+        positions.map(|position| self.steps[position].1).collect()
+    }
+
+    /// If `database` lacks an acknowledged write, returns where the history has forked: the first
+    /// such write, and the first acknowledged one on the other branch. The older one comes first.
+    pub(super) fn fork(&self, database: Database) -> Option<[&Acknowledgement; 2]> {
+        let first = |is_chosen: &dyn Fn(&Write) -> bool| {
+            let chosen = self.acknowledged.iter().filter(|it| is_chosen(&it.write));
+            chosen.min_by_key(|it| it.database.version)
+        };
+        let kept = self.writes(database);
+        let lost = first(&|write| !kept.contains(write))?;
+        let common = self.writes(lost.database);
+        let rival = first(&|write| kept.contains(write) && !common.contains(write));
+        let mut fork = [lost, rival.unwrap_or(lost)];
+        fork.sort_by_key(|it| it.write.sent);
+        Some(fork)
+    }
+}
