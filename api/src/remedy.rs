@@ -110,6 +110,13 @@ remedies! {
 
     // Proxmox VE.
 
+    /// pmxcfs is connected on too few nodes.
+    StartPmxcfs "start_pmxcfs" =>
+        "if it has not connected by then, run `systemctl restart pve-cluster`"
+    /// The same, and it cannot be repaired. `votes`: those of the other members.
+    DoWithoutPmxcfs "do_without_pmxcfs" { votes: u32 } =>
+        "if pmxcfs cannot run there, and any node outside the ring is certainly powered off, run \
+         `systemctl stop corosync` there, and then `pvecm expected {votes}` on a remaining node"
     /// pmxcfs hangs. It does not react to SIGTERM then, and each second counts.
     KillPmxcfs "kill_pmxcfs" =>
         "run `systemctl kill --signal=KILL pve-cluster; systemctl restart pve-cluster`"

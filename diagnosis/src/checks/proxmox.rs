@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::{HungClient, Remedy};
+use api::{HungClient, NodeState, Remedy};
 
 use super::found::Found;
 use crate::{
@@ -64,6 +64,7 @@ impl SlowFailover {
 
 /// Adds the findings about Proxmox, and corrects the advice of those before them.
 pub(super) fn check(timeline: &Timeline<'_>, found: &mut Found) {
+    read_only(timeline.local, found);
     let Some(proxmox) = &timeline.facts.proxmox else {
         return;
     };
@@ -76,8 +77,8 @@ pub(super) fn check(timeline: &Timeline<'_>, found: &mut Found) {
 /// The finding for a pmxcfs that does not read its messages.
 pub(super) fn hung(node: u32, client: &HungClient, found: &mut Found) {
     let text = format!(
-        "{client}: once any pmxcfs joins or leaves, /etc/pve blocks on all nodes, and those with \
-         HA resources are reset a minute later"
+        "{client}: once any pmxcfs joins or leaves, /etc/pve blocks on all nodes; the daemon \
+         ends that after 15 s only if the others have quorum without this node"
     );
     found
         .add(Critical, Cause::ClientHung, [node], text)
@@ -103,17 +104,38 @@ pub(super) fn is_standalone(timeline: &Timeline<'_>) -> bool {
     proxmox.is_some_and(|it| it.cluster_file == Some(ClusterFile::NoCluster))
 }
 
+fn read_only(state: &NodeState, found: &mut Found) {
+    let awaited = &state.pmxcfs_waits_for;
+    if awaited.is_empty() {
+        return;
+    }
+    let text = "pmxcfs is not connected, so /etc/pve is read-only on all nodes, and those with HA \
+                guests are reset after a minute; that ends when pve-cluster.service runs on enough \
+                nodes for quorum";
+    let problem = found.add(Critical, Cause::PmxcfsDown, awaited.clone(), text);
+    problem.check_there(SEE_UNIT).propose(Remedy::StartPmxcfs);
+    let others = state.view.members.iter().filter(|it| !awaited.contains(it));
+    let votes = others
+        .filter_map(|node| Some(state.nodes.get(node)?.votes))
+        .sum();
+    if votes > 0 {
+        problem.propose(Remedy::DoWithoutPmxcfs { votes });
+    }
+}
+
+const SEE_UNIT: &str =
+    "see `systemctl status pve-cluster`; after a fault or restart, it needs up to 12 s to connect";
+
 fn absent_members(timeline: &Timeline<'_>, proxmox: &Proxmox, found: &mut Found) {
     let Some(members) = &proxmox.pmxcfs_members else {
         return;
     };
     for &node in &timeline.local.view.members {
-        if !members.contains(&node) {
+        if !members.contains(&node) && !timeline.local.pmxcfs_waits_for.contains(&node) {
             let text = "pmxcfs is not connected to the daemon, so /etc/pve cannot be written there";
-            let check = "see `systemctl status pve-cluster`; after a restart, it needs up to 7 s to connect";
             found
                 .add(Critical, Cause::PmxcfsDown, [node], text)
-                .check_there(check);
+                .check_there(SEE_UNIT);
         }
     }
 }

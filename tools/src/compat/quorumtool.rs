@@ -258,6 +258,15 @@ fn refused(daemon: &Daemon, services: &Services, mut message: String, error: &Er
         && let Some(reason) = services.text("refusal")
     {
         message = format!("{message}\n{reason}");
+        // `pvecm expected 1` is the usual answer to a read-only /etc/pve.
+        if daemon
+            .admin()
+            .node()
+            .is_ok_and(|it| !it.pmxcfs_waits_for.is_empty())
+        {
+            message += "\n/etc/pve is read-only because pmxcfs is connected on too few members: \
+                        see `corosyncctl doctor`";
+        }
     }
     daemon.failure(message, error)
 }

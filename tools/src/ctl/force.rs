@@ -40,6 +40,13 @@ pub(super) fn run(options: &Options, daemon: &Daemon, as_json: bool) -> Result<E
             Exit::NotQuorate as u8,
         ));
     }
+    if !options.undo && force(&after).is_none() && !after.pmxcfs_waits_for.is_empty() {
+        return Err(Failure::with_code(
+            "the members have quorum, but /etc/pve is read-only because pmxcfs is connected on too \
+             few of them: see `corosyncctl doctor`",
+            Exit::NotQuorate as u8,
+        ));
+    }
     let text = match force(&after) {
         Some(force) => force.warning(),
         None if after.view.is_quorate => "the members have quorum without force".to_owned(),

@@ -3,10 +3,10 @@
 //! A child process makes each access. A thread would not do: while it waits for a hung FUSE daemon,
 //! the whole tool may be unable to exit.
 //!
-//! pmxcfs accepts writes whenever the daemon has quorum, even if it is alone in its group. When
-//! members meet, the database with the most writes replaces the others. So if alpha writes alone
-//! and leaves, and then beta joins and writes alone, the writes of one of them are lost. A command
-//! that stops daemons has to rule that out.
+//! When members meet, the database with the most writes replaces the others. So if alpha writes
+//! alone and leaves, and then beta joins and writes alone, the writes of one of them are lost. That
+//! can happen in a pair, and under the original corosync in any cluster. A command that stops
+//! daemons has to rule it out.
 
 use std::{
     collections::BTreeSet,
@@ -92,7 +92,7 @@ pub(crate) fn check_joined(
 }
 
 /// Fails if a daemon reports its pmxcfs as hung. As soon as a member left the group, all others
-/// would wait for that one, until the watchdog resets them.
+/// would wait for that one, for 15 s or until they have quorum without it.
 pub(crate) fn check_none_hung(daemon: &Daemon) -> Result<(), Failure> {
     let all = daemon.admin().members(None)?;
     for state in all.states() {
