@@ -4,6 +4,7 @@
 //! Debian's corosync and pacemaker. Its files survive a power failure. `/opt/ours.deb` is this
 //! project's package, and `/shared` is one directory for all machines.
 
+pub(crate) mod disk;
 pub(crate) mod image;
 
 use std::{
@@ -25,6 +26,7 @@ use rustix::{
     process::{Pid, Signal, kill_process},
 };
 
+use self::disk::StateDisk;
 use crate::{
     Flavour, LinkNumber, Network, NodeNumber, eventually,
     network::slow_names::SlowNames,
@@ -36,6 +38,8 @@ use crate::{
 pub struct Containers {
     /// `None` for a node without power.
     machines: Vec<Option<Machine>>,
+    /// One for each machine, or none at all.
+    disks: Vec<StateDisk>,
     name_servers: Vec<SlowNames>,
     network: Network,
     /// Further options of `systemd-nspawn`.
@@ -120,6 +124,25 @@ impl Containers {
         self.options += " --drop-capability=CAP_SYS_NICE";
     }
 
+    /// Gives each machine a disk for these directories, which are empty then. All must be off.
+    pub(crate) fn add_state_disks(&mut self, directories: &[&str]) {
+        for number in self.numbers() {
+            let image = format!("{}.{number}.disk", self.directory.display());
+            let root = self.directory.join(format!("node{number}"));
+            self.disks
+                .push(StateDisk::create(image.as_ref(), &root, directories));
+        }
+    }
+
+    /// Blocks all writes to a machine's state disk, or lets them continue. A power loss ends it.
+    ///
+    /// # Panics
+    /// If the machines have no such disks.
+    pub fn set_disk_hung(&mut self, number: NodeNumber, is_hung: bool) {
+        let disk = self.disks.get_mut(usize::from(number) - 1);
+        disk.expect("the setup has state disks").set_frozen(is_hung);
+    }
+
     /// The directory that the machines have as `/shared`.
     #[must_use]
     pub fn shared(&self) -> PathBuf {
@@ -177,6 +200,7 @@ impl Containers {
         let machines = (1..=count).map(|_| None).collect();
         Self {
             machines,
+            disks: Vec::new(),
             name_servers: Vec::new(),
             network: Network::with_links(count, links),
             options: String::new(),
@@ -190,6 +214,11 @@ impl Containers {
     /// If a node does not boot.
     pub fn power_on(&mut self, numbers: &[NodeNumber]) {
         self.network.heal();
+        self.start(numbers);
+    }
+
+    /// Like [`power_on`](Self::power_on), but the faults of the network remain.
+    pub(crate) fn start(&mut self, numbers: &[NodeNumber]) {
         for &number in numbers {
             let log = File::create(self.log(number)).expect("create a log file");
             let errors = log.try_clone().expect("use the log file twice");
@@ -249,7 +278,12 @@ impl Containers {
             .filter(|&other| other != number)
             .collect();
         self.network.cut(&[number], &others);
-        self.machines[usize::from(number) - 1] = None;
+        let index = usize::from(number) - 1;
+        // A process that waits for the disk cannot be killed.
+        if let Some(disk) = self.disks.get_mut(index) {
+            disk.set_frozen(false);
+        }
+        self.machines[index] = None;
     }
 
     /// A command that runs a shell script on a node, without the host's environment. Its errors are
@@ -453,6 +487,7 @@ impl Containers {
 
 impl Drop for Containers {
     fn drop(&mut self) {
+        self.disks.clear();
         if std::thread::panicking() {
             self.keep_logs("");
         }

@@ -15,6 +15,7 @@ mod checks;
 mod clients;
 mod cluster;
 pub mod containers;
+pub mod faults;
 mod measurements;
 mod network;
 pub mod production;

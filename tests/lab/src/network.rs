@@ -115,8 +115,8 @@ struct Faults {
     /// Links, and the percentage of their frames that are dropped.
     lossy_links: Vec<(LinkNumber, u8)>,
     loss_percent: u8,
-    /// A node, and the percentage of frames from and to it that are dropped.
-    lossy: Option<(NodeNumber, u8)>,
+    /// Nodes, and the percentage of frames from and to each that are dropped.
+    lossy: Vec<(NodeNumber, u8)>,
     /// Like `lossy`, only for the frames to that node.
     lossy_receiver: Option<(NodeNumber, u8)>,
     /// A node, and the largest IP packet in bytes that it can send. Larger ones are dropped.
@@ -249,7 +249,7 @@ impl Network {
 
     /// Drops each frame from and to a node with this probability from now on.
     pub fn lose_of(&self, number: NodeNumber, percent: u8) {
-        self.change(|faults| faults.lossy = Some((number, percent)));
+        self.change(|faults| faults.lossy = vec![(number, percent)]);
     }
 
     /// Drops each frame to a node with this probability from now on. What it sends arrives.
@@ -368,6 +368,19 @@ impl Network {
             .enter(|| ip(&format!("link set n{number} mtu {bytes}\n")));
     }
 
+    /// Replaces all one-way cuts, and all nodes' percentages of loss. It takes one step, so that no
+    /// frame passes a cut that remains.
+    pub(crate) fn replace_faults(
+        &self,
+        cuts: Vec<(NodeNumber, NodeNumber)>,
+        lossy: Vec<(NodeNumber, u8)>,
+    ) {
+        self.change(|faults| {
+            faults.cuts = cuts;
+            faults.lossy = lossy;
+        });
+    }
+
     /// Ends all faults.
     pub fn heal(&self) {
         self.change(|faults| *faults = Faults::default());
@@ -466,7 +479,7 @@ impl Faults {
         if self.loss_percent > 0 {
             rules.push_str(&format!("  {} drop\n", share(self.loss_percent)));
         }
-        if let Some((number, percent)) = self.lossy {
+        for &(number, percent) in &self.lossy {
             for link in 0..links {
                 let port = port(link, number);
                 for side in ["iifname", "oifname"] {

@@ -26,7 +26,12 @@ use std::{
 
 pub use self::setup::{PACKAGES, Setup};
 use self::writes::WriteLog;
-use crate::{Network, NodeNumber, containers::Containers, now_ns};
+use crate::{
+    Network, NodeNumber,
+    containers::Containers,
+    faults::{FaultSpan, Injection, Round},
+    now_ns,
+};
 
 /// The longest time without a write that is safe under HA. A node renews its lock every 10 s,
 /// retries every 5 s, and is reset if it has not succeeded for 60 s.
@@ -140,6 +145,21 @@ impl Testbed {
     pub fn cut_power(&mut self, node: NodeNumber) {
         self.mark_faulty(node);
         self.switch_off(node);
+    }
+
+    /// Marks the victims of a round as faulty, and returns when its last fault has ended.
+    pub fn inject(&mut self, round: &Round) -> Vec<FaultSpan> {
+        let nodes = *self.nodes().last().expect("there is a member");
+        let mut injection = Injection::new(round, nodes, "pve-cluster");
+        for victim in round.0.iter().flat_map(|fault| fault.victims(nodes)) {
+            self.mark_faulty(victim);
+        }
+        while let Some(time) = injection.time_to_step() {
+            self.observe(time);
+            injection.step(&mut self.machines);
+            self.down.retain(|&node| !self.machines.is_running(node));
+        }
+        injection.into_spans()
     }
 
     /// Ends the faults of the network, boots the members that are down, and waits until all

@@ -495,6 +495,7 @@ fn sweep() {
             .to_str()
             .and_then(|name| name.strip_prefix(ROOT_PREFIX)?.split('.').next());
         if owner.is_some_and(|pid| !Path::new("/proc").join(pid).exists()) {
+            containers::disk::thaw_abandoned(&entry.path());
             drop(fs::remove_dir_all(entry.path()));
         }
     }

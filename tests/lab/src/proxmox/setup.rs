@@ -25,6 +25,9 @@ pub struct Setup {
     pub spares: NodeNumber,
     /// Whether each member runs a guest under HA, so that its watchdog is armed.
     pub has_guests: bool,
+    /// Whether the state of the daemon and of pmxcfs is on a disk that
+    /// [can hang](Containers::set_disk_hung). The host needs loop devices for that.
+    pub has_state_disks: bool,
     /// Further lines for the section `totem`. By default they set the `token_coefficient` of
     /// recent Proxmox versions, 125. Older clusters have corosync's 650.
     pub totem: &'static [&'static str],
@@ -43,6 +46,7 @@ impl Setup {
             nodes,
             spares: 0,
             has_guests: false,
+            has_state_disks: false,
             totem: &["token_coefficient: 125"],
             system: &[],
             // Each node stores each write, so the load grows with the square of their number.
@@ -89,6 +93,9 @@ impl Setup {
         // The file that `pvecm create` writes has no `sched_rr: no`.
         machines.deny_real_time();
         machines.network().fix_neighbours();
+        if self.has_state_disks {
+            machines.add_state_disks(&["/var/lib/corosync", "/var/lib/pve-cluster"]);
+        }
         let shared = machines.shared();
         run(Command::new("sh")
             .args(["-euc", CREATE_KEYS])

@@ -1,0 +1,209 @@
+//! Random faults that end by themselves, for any application on [test machines](crate::containers).
+//!
+//! A [`Round`] is drawn from a seed or parsed from text, and an [`Injection`] carries it out. This
+//! module judges nothing: each application's test bed does that.
+
+mod injection;
+
+use std::{fmt, str::FromStr, time::Duration};
+
+use fastrand::Rng;
+
+pub use self::injection::{FaultSpan, Injection};
+use crate::NodeNumber;
+
+/// Faults that may overlap. In its text form, spaces separate them.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Round(pub Vec<TimedFault>);
+
+/// One fault. Its text form is `kind:node:seconds:start`, such as `cut:1:7.3:2`.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct TimedFault {
+    /// What happens.
+    pub kind: FaultKind,
+    /// To which node.
+    pub node: NodeNumber,
+    /// For how long.
+    pub length: Duration,
+    /// When, from the start of the round.
+    pub start: Duration,
+}
+
+/// What happens during a [`TimedFault`].
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum FaultKind {
+    /// The node's switch port forwards nothing.
+    Cut,
+    /// What the node sends is dropped.
+    Mute,
+    /// What is sent to the node is dropped.
+    Deaf,
+    /// A quarter of the node's packets are dropped, in both directions.
+    Loss,
+    /// Half of the nodes, rounded down and counted from this one, are cut off from the others. All
+    /// still reach an arbiter or corosync-qnetd.
+    Split,
+    /// No port forwards anything.
+    DeadSwitch,
+    /// The daemon gets `SIGSTOP`.
+    Stall,
+    /// The daemon gets `SIGKILL`, and stays down.
+    Crash,
+    /// The daemon's unit is stopped.
+    Restart,
+    /// The application gets `SIGSTOP`.
+    ApplicationStall,
+    /// The application gets `SIGKILL`, and stays down.
+    ApplicationCrash,
+    /// The application's unit is stopped.
+    ApplicationRestart,
+    /// The daemon and the application get `SIGSTOP`.
+    Pause,
+    /// The machine is off. It keeps what it has written, even without `fsync`.
+    PowerLoss,
+    /// Writes to the machine's state disk block.
+    HungDisk,
+}
+
+impl Round {
+    /// Draws one fault, or two that overlap, for nodes 1 to `nodes`. Most lengths are near one of
+    /// the `timeouts`, where the end of a fault races with the reaction to it.
+    #[must_use]
+    pub fn draw(seed: u64, nodes: NodeNumber, timeouts: &[Duration]) -> Self {
+        let mut rng = Rng::with_seed(seed);
+        let mut first = TimedFault::draw(&mut rng, nodes, timeouts);
+        if rng.u8(..4) == 0 {
+            return Self(vec![first]);
+        }
+        let mut second = TimedFault::draw(&mut rng, nodes, timeouts);
+        second.start = in_tenths(first.length.mul_f64(rng.f64()));
+        // Some timers start only with the second fault: a hung application matters from the next
+        // membership change on.
+        if rng.u8(..4) == 0 {
+            first.length += second.start;
+        }
+        Self(vec![first, second])
+    }
+}
+
+impl TimedFault {
+    /// Those of nodes 1 to `nodes` that have the fault.
+    #[must_use]
+    pub fn victims(self, nodes: NodeNumber) -> Vec<NodeNumber> {
+        match self.kind {
+            FaultKind::DeadSwitch => (1..=nodes).collect(),
+            // Either node of a pair may lose.
+            FaultKind::Split if nodes == 2 => vec![1, 2],
+            FaultKind::Split => self.smaller_side(nodes),
+            _ => vec![self.node],
+        }
+    }
+
+    fn smaller_side(self, nodes: NodeNumber) -> Vec<NodeNumber> {
+        let from_node = (self.node..=nodes).chain(1..);
+        from_node.take(usize::from(nodes / 2)).collect()
+    }
+
+    fn draw(rng: &mut Rng, nodes: NodeNumber, timeouts: &[Duration]) -> Self {
+        let length = if rng.u8(..3) == 0 {
+            let longest = timeouts.iter().max().expect("there is a timeout");
+            longest.mul_f64(rng.f64()).max(LENGTH_MIN)
+        } else {
+            let timeout = rng.choice(timeouts).expect("there is a timeout");
+            timeout.mul_f64(0.85 + 0.45 * rng.f64())
+        };
+        let (kind, _) = rng.choice(KINDS).expect("there are kinds");
+        Self {
+            kind,
+            node: rng.u8(1..=nodes),
+            length: in_tenths(length),
+            start: Duration::ZERO,
+        }
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let [name, node, length, start] = text.split(':').collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        let mut kinds = KINDS.into_iter().chain(ALIASES);
+        let (kind, _) = kinds.find(|(_, known)| *known == name)?;
+        let seconds = |word: &str| Duration::try_from_secs_f64(word.parse().ok()?).ok();
+        Some(Self {
+            kind,
+            node: node.parse().ok()?,
+            length: seconds(length)?,
+            start: seconds(start)?,
+        })
+    }
+}
+
+/// Rounds down, so that the text form is short and exact.
+fn in_tenths(time: Duration) -> Duration {
+    time - Duration::from_nanos(u64::from(time.subsec_nanos() % 100_000_000))
+}
+
+impl fmt::Display for TimedFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let found = KINDS.into_iter().find(|(kind, _)| *kind == self.kind);
+        let (_, name) = found.expect("each kind has a name");
+        let length = self.length.as_secs_f32();
+        let start = self.start.as_secs_f32();
+        write!(f, "{name}:{}:{length}:{start}", self.node)
+    }
+}
+
+impl fmt::Display for Round {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let faults: Vec<String> = self.0.iter().map(ToString::to_string).collect();
+        f.pad(&faults.join(" "))
+    }
+}
+
+impl FromStr for Round {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parse = |word| {
+            TimedFault::parse(word)
+                .ok_or_else(|| format!("{word:?} is not a fault such as cut:1:7.3:0"))
+        };
+        let faults: Result<_, _> = text.split_whitespace().map(parse).collect();
+        faults.map(Self)
+    }
+}
+
+const KINDS: [(FaultKind, &str); 15] = [
+    (FaultKind::Cut, "cut"),
+    (FaultKind::Mute, "mute"),
+    (FaultKind::Deaf, "deaf"),
+    (FaultKind::Loss, "loss"),
+    (FaultKind::Split, "split"),
+    (FaultKind::DeadSwitch, "switch"),
+    (FaultKind::Stall, "stall"),
+    (FaultKind::Crash, "crash"),
+    (FaultKind::Restart, "restart"),
+    (FaultKind::ApplicationStall, "app-stall"),
+    (FaultKind::ApplicationCrash, "app-crash"),
+    (FaultKind::ApplicationRestart, "app-restart"),
+    (FaultKind::Pause, "pause"),
+    (FaultKind::PowerLoss, "power"),
+    (FaultKind::HungDisk, "disk"),
+];
+const ALIASES: [(FaultKind, &str); 1] = [(FaultKind::ApplicationCrash, "nofs")];
+
+const LENGTH_MIN: Duration = Duration::from_millis(500);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_faults_of_a_round_overlap_and_its_text_repeats_it() {
+        let timeouts = [3125, 15_000].map(Duration::from_millis);
+        for seed in 0..1000 {
+            let round = Round::draw(seed, 5, &timeouts);
+            assert!(round.0.iter().all(|it| it.start < round.0[0].length));
+            assert_eq!(round.to_string().parse(), Ok(round));
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! Carries out a [`Round`] on test machines.
+
+use std::{collections::VecDeque, time::Duration};
+
+use super::{FaultKind, Round, TimedFault};
+use crate::{NodeNumber, containers::Containers, now_ns};
+
+/// A round in progress. The test bed waits for [`time_to_step`](Self::time_to_step), and can check
+/// its invariants meanwhile.
+///
+/// It replaces all other faults of the network. A machine that is off gets no further fault. If two
+/// faults stop the same program, it continues when the first one ends.
+#[derive(Debug)]
+pub struct Injection {
+    nodes: NodeNumber,
+    application: &'static str,
+    start_ns: u64,
+    steps: VecDeque<FaultStep>,
+    /// These have no end yet.
+    active: Vec<FaultSpan>,
+    ended: Vec<FaultSpan>,
+}
+
+/// When a fault really happened, as in [`now_ns`]. A busy host delays it.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct FaultSpan {
+    /// The fault as it was planned.
+    pub fault: TimedFault,
+    /// Just after it was caused.
+    pub start_ns: u64,
+    /// Just after it was repaired.
+    pub end_ns: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum FaultStep {
+    Begin(TimedFault),
+    End(TimedFault),
+}
+
+impl Injection {
+    /// Starts the round's clock. The cluster consists of machines 1 to `nodes`, and `application`
+    /// is the name of a service on them.
+    ///
+    /// # Panics
+    /// If a fault names another node.
+    #[must_use]
+    pub fn new(round: &Round, nodes: NodeNumber, application: &'static str) -> Self {
+        let mut steps = Vec::new();
+        for &fault in &round.0 {
+            assert!((1..=nodes).contains(&fault.node), "{fault}: no such node");
+            steps.extend([FaultStep::Begin(fault), FaultStep::End(fault)]);
+        }
+        steps.sort_by_key(|step| step.time());
+        Self {
+            nodes,
+            application,
+            start_ns: now_ns(),
+            steps: steps.into(),
+            active: Vec::new(),
+            ended: Vec::new(),
+        }
+    }
+
+    /// How long to wait before the next [`step`](Self::step); `None` when all faults have ended.
+    #[must_use]
+    pub fn time_to_step(&self) -> Option<Duration> {
+        let elapsed = Duration::from_nanos(now_ns() - self.start_ns);
+        Some(self.steps.front()?.time().saturating_sub(elapsed))
+    }
+
+    /// Begins or ends the next fault.
+    pub fn step(&mut self, machines: &mut Containers) {
+        match self.steps.pop_front() {
+            Some(FaultStep::Begin(fault)) => {
+                self.begin(machines, fault);
+                self.active.push(FaultSpan {
+                    fault,
+                    start_ns: now_ns(),
+                    end_ns: u64::MAX,
+                });
+            }
+            Some(FaultStep::End(fault)) => {
+                let index = self.active.iter().position(|span| span.fault == fault);
+                let mut span = self.active.remove(index.expect("it has begun"));
+                self.end(machines, fault);
+                span.end_ns = now_ns();
+                self.ended.push(span);
+            }
+            None => {}
+        }
+    }
+
+    /// The faults that have ended.
+    #[must_use]
+    pub fn into_spans(self) -> Vec<FaultSpan> {
+        self.ended
+    }
+
+    fn begin(&self, machines: &mut Containers, fault: TimedFault) {
+        let units = self.units(fault.kind);
+        let script = match fault.kind {
+            FaultKind::Cut
+            | FaultKind::Mute
+            | FaultKind::Deaf
+            | FaultKind::Loss
+            | FaultKind::Split
+            | FaultKind::DeadSwitch => return self.update_network(machines, Some(fault)),
+            _ if !machines.is_running(fault.node) => return,
+            FaultKind::PowerLoss => return machines.cut_power(fault.node),
+            FaultKind::HungDisk => return machines.set_disk_hung(fault.node, true),
+            FaultKind::Stall | FaultKind::ApplicationStall | FaultKind::Pause => {
+                signal("STOP", &units)
+            }
+            FaultKind::Crash | FaultKind::ApplicationCrash => {
+                format!("unit={units}; {HOLD}{}; {STOP}", signal("KILL", &units))
+            }
+            FaultKind::Restart | FaultKind::ApplicationRestart => {
+                format!("unit={units}; {HOLD}{STOP}")
+            }
+        };
+        run_unless_off(machines, fault.node, &script);
+    }
+
+    fn end(&self, machines: &mut Containers, fault: TimedFault) {
+        let units = self.units(fault.kind);
+        match fault.kind {
+            FaultKind::Cut
+            | FaultKind::Mute
+            | FaultKind::Deaf
+            | FaultKind::Loss
+            | FaultKind::Split
+            | FaultKind::DeadSwitch => self.update_network(machines, None),
+            FaultKind::PowerLoss => {
+                self.update_network(machines, None);
+                if !machines.is_running(fault.node) {
+                    machines.start(&[fault.node]);
+                }
+            }
+            FaultKind::HungDisk => machines.set_disk_hung(fault.node, false),
+            FaultKind::Stall | FaultKind::ApplicationStall | FaultKind::Pause => {
+                run_unless_off(machines, fault.node, &signal("CONT", &units));
+            }
+            FaultKind::Crash
+            | FaultKind::ApplicationCrash
+            | FaultKind::Restart
+            | FaultKind::ApplicationRestart => {
+                run_unless_off(machines, fault.node, &format!("unit={units}; {RELEASE}"));
+            }
+        }
+    }
+
+    fn units(&self, kind: FaultKind) -> String {
+        match kind {
+            FaultKind::Stall | FaultKind::Crash | FaultKind::Restart => "corosync".to_owned(),
+            FaultKind::Pause => format!("corosync {}", self.application),
+            _ => self.application.to_owned(),
+        }
+    }
+
+    /// Gives the network the active faults, and one that is just beginning.
+    fn update_network(&self, machines: &Containers, new: Option<TimedFault>) {
+        let all = machines.numbers();
+        let mut cuts = Vec::new();
+        let mut lossy = Vec::new();
+        for fault in self.active.iter().map(|span| span.fault).chain(new) {
+            for &from in &all {
+                let receivers = all.iter().filter(|&&to| self.blocks(fault, from, to));
+                cuts.extend(receivers.map(|&to| (from, to)));
+            }
+            if fault.kind == FaultKind::Loss {
+                lossy.push((fault.node, LOSS_PERCENT));
+            }
+        }
+        machines.network().replace_faults(cuts, lossy);
+    }
+
+    fn blocks(&self, fault: TimedFault, from: NodeNumber, to: NodeNumber) -> bool {
+        match fault.kind {
+            FaultKind::Cut | FaultKind::PowerLoss => from == fault.node || to == fault.node,
+            FaultKind::Mute => from == fault.node,
+            FaultKind::Deaf => to == fault.node,
+            FaultKind::DeadSwitch => true,
+            FaultKind::Split => {
+                let side = fault.smaller_side(self.nodes);
+                from.max(to) <= self.nodes && side.contains(&from) != side.contains(&to)
+            }
+            _ => false,
+        }
+    }
+}
+
+impl FaultStep {
+    fn time(self) -> Duration {
+        match self {
+            Self::Begin(fault) => fault.start,
+            Self::End(fault) => fault.start + fault.length,
+        }
+    }
+}
+
+/// Another fault may have stopped the unit, so that it has no process.
+fn signal(name: &str, units: &str) -> String {
+    format!("systemctl kill --kill-whom=main --signal={name} {units} || true")
+}
+
+fn run_unless_off(machines: &mut Containers, node: NodeNumber, script: &str) {
+    if !machines.is_running(node) {
+        return;
+    }
+    let output = machines.command(node, script).output();
+    let output = output.expect("run nsenter");
+    assert!(
+        output.status.success() || !machines.is_running(node),
+        "node{node}: {script}: {}",
+        String::from_utf8_lossy(&output.stdout)
+    );
+}
+
+/// Keeps `$unit` from being started early, by its own restart or by a unit that wants it.
+const HOLD: &str = r"
+    directory=/etc/systemd/system/$unit.service.d
+    if [ ! -e $directory/held.conf ]; then
+        mkdir -p $directory
+        printf '[Unit]\nConditionPathExists=!/run/%%N.held\n' >$directory/held.conf
+        systemctl daemon-reload
+    fi
+    : >/run/$unit.held
+";
+const STOP: &str = "systemctl --no-block stop $unit";
+/// corosync-qdevice stops together with the daemon, but does not start with it.
+const RELEASE: &str = "
+    rm -f /run/$unit.held
+    systemctl reset-failed
+    ! systemctl --quiet is-enabled corosync-qdevice || device=corosync-qdevice
+    systemctl --no-block start $unit $device
+";
+
+const LOSS_PERCENT: u8 = 25;
