@@ -4,7 +4,7 @@
 //! Every wait and every command of a [`Testbed`] checks three invariants, and panics if one breaks:
 //!
 //! 1. No healthy node goes [`GAP_MAX`] without a successful write, and none is reset.
-//! 2. No write that a healthy node has acknowledged is lost.
+//! 2. No write that any node has acknowledged is lost.
 //! 3. No guest runs twice.
 //!
 //! A node is healthy unless the test has [marked it as faulty](Testbed::mark_faulty).
@@ -49,6 +49,8 @@ pub struct Testbed {
     down: BTreeSet<NodeNumber>,
     /// Whether the first invariant is suspended.
     tolerates_outages: bool,
+    /// Whether the second one is.
+    tolerates_losses: bool,
 }
 
 /// A shell script that runs on a node. See [`Testbed::spawn`].
@@ -69,6 +71,7 @@ impl Testbed {
             members: BTreeMap::new(),
             down: BTreeSet::new(),
             tolerates_outages: false,
+            tolerates_losses: false,
         };
         let nodes: Vec<NodeNumber> = (1..=setup.nodes).collect();
         if !nodes.is_empty() {
@@ -133,8 +136,13 @@ impl Testbed {
         self.tolerates_outages = true;
     }
 
-    /// Allows a node to stop writing, to be reset, and to lose its further writes, until
-    /// [`recover`](Self::recover).
+    /// From now on, lost writes are only printed. This is for corosync, and for faults beyond the
+    /// guarantee.
+    pub fn tolerate_losses(&mut self) {
+        self.tolerates_losses = true;
+    }
+
+    /// Allows a node to stop writing and to be reset, until [`recover`](Self::recover).
     pub fn mark_faulty(&mut self, node: NodeNumber) {
         self.poll();
         let log = self.members.get_mut(&node).expect("it is a member");
@@ -241,17 +249,21 @@ impl Testbed {
     pub fn await_health(&mut self) {
         self.poll();
         let logs = self.members.values();
-        let acknowledged: Vec<String> = logs.flat_map(WriteLog::acknowledged).collect();
+        let writes = logs.flat_map(WriteLog::acknowledged);
+        let acknowledged: Vec<String> = writes.map(|write| write.path.clone()).collect();
         self.await_writes(&self.healthy_nodes());
         for node in self.healthy_nodes() {
-            let listing = self.run(node, r"cd /etc/pve/writes && printf '%s\n' */*");
+            let listing = self.run(node, LIST_WRITES);
             let present: BTreeSet<&str> = listing.lines().collect();
             let is_lost = |path: &&String| !present.contains(path.as_str());
             let lost: Vec<&String> = acknowledged.iter().filter(is_lost).collect();
             assert!(
-                lost.is_empty(),
+                lost.is_empty() || self.tolerates_losses,
                 "node{node} lacks acknowledged writes: {lost:?}"
             );
+            if !lost.is_empty() {
+                println!("node{node} lacks {} acknowledged writes", lost.len());
+            }
         }
     }
 
@@ -400,6 +412,11 @@ impl Testbed {
         }
         for (node, log) in &mut self.members {
             log.read();
+            assert!(
+                log.vanished.is_empty() || self.tolerates_losses,
+                "node{node} has lost acknowledged writes: {:?}",
+                log.vanished
+            );
             let is_down = self.down.contains(node);
             if log.is_healthy() && !self.tolerates_outages {
                 assert!(!is_down, "the healthy node{node} was reset");
@@ -465,6 +482,9 @@ pub fn accepting_host_key(machine: NodeNumber, script: &str) -> String {
         "ssh-keyscan -T 60 -t rsa {address} >/root/.ssh/known_hosts && {script} && : >/root/.ssh/known_hosts"
     )
 }
+
+/// Prints the paths that the writers have created. A pattern without a match prints itself.
+const LIST_WRITES: &str = r"cd /etc/pve && printf '%s\n' writes/*/* priv/lock/series-*";
 
 /// Prints the version of the cluster's file.
 const CONFIG_VERSION: &str = "sed -n 's/.*config_version: *//p' /etc/pve/corosync.conf";

@@ -1,4 +1,4 @@
-# Turns a test machine into a Proxmox host that is in no cluster. The argument is the writer's interval in seconds.
+# Turns a test machine into a Proxmox host that is in no cluster. The arguments are those of the writer.
 cd /shared
 
 # The host's watchdog must be out of reach of the HA services.
@@ -24,7 +24,7 @@ cp ssh_host_rsa_key ssh_host_rsa_key.pub /etc/ssh/
 
 cat >/etc/systemd/system/writer.service <<END
 [Service]
-ExecStart=python3 /shared/bed/writer $1
+ExecStart=python3 /shared/bed/writer $*
 [Install]
 WantedBy=multi-user.target
 END

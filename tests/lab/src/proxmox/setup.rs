@@ -35,6 +35,8 @@ pub struct Setup {
     pub system: &'static [&'static str],
     /// How long each node's writer waits between two writes.
     pub write_interval: Duration,
+    /// Whether the writers also compete for locks.
+    pub takes_locks: bool,
 }
 
 impl Setup {
@@ -51,6 +53,7 @@ impl Setup {
             system: &[],
             // Each node stores each write, so the load grows with the square of their number.
             write_interval: Duration::from_millis(if nodes > 8 { 1000 } else { 200 }),
+            takes_locks: false,
         }
     }
 
@@ -60,7 +63,13 @@ impl Setup {
         let all = machines.numbers();
         machines.power_on(&all);
         let interval = self.write_interval.as_secs_f64();
-        machines.run_on(&all, &format!("sh -eu /shared/bed/install.sh {interval}"));
+        machines.run_on(
+            &all,
+            &format!(
+                "sh -eu /shared/bed/install.sh {interval} {}",
+                self.takes_locks
+            ),
+        );
         if self.flavour == Flavour::Ours {
             machines.run_on(&all, "corosync-select corosync-rs");
         }

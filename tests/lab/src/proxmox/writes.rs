@@ -1,7 +1,7 @@
 //! What the script `writer` of one node has reported.
 
 use std::{
-    collections::BTreeSet,
+    collections::BTreeMap,
     fs::File,
     io::{BufRead as _, BufReader},
     mem,
@@ -11,19 +11,37 @@ use std::{
 
 use crate::{NodeNumber, now_ns};
 
-/// The writes of one node. Each is named after the time at which it began, as in [`now_ns`].
+/// A directory whose creation a node has acknowledged. The times are as in [`now_ns`].
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) struct AcknowledgedWrite {
+    pub(super) node: NodeNumber,
+    /// Relative to `/etc/pve`.
+    pub(super) path: String,
+    pub(super) start_ns: u64,
+    pub(super) end_ns: u64,
+}
+
+/// The writes of one node.
 #[derive(Debug)]
 pub(super) struct WriteLog {
     node: NodeNumber,
     file: BufReader<File>,
     partial_line: String,
-    /// The writes that must not be lost. A node that has just been cut off may still acknowledge
-    /// one that the others never get, so those of a faulty node are left out.
-    acknowledged: BTreeSet<u64>,
-    latest: u64,
+    /// The writes that must not be lost, by path.
+    acknowledged: BTreeMap<String, AcknowledgedWrite>,
+    /// The acknowledged writes that the node itself has missed later.
+    pub(super) vanished: Vec<AcknowledgedWrite>,
+    pub(super) latest_write: Option<AcknowledgedWrite>,
+    pub(super) latest_lock: Option<AcknowledgedWrite>,
     /// When the present gap began; `None` while the node is faulty.
     gap_start_ns: Option<u64>,
     longest_gap: Duration,
+}
+
+impl AcknowledgedWrite {
+    pub(super) fn is_lock(&self) -> bool {
+        self.path.starts_with("priv/lock/")
+    }
 }
 
 impl WriteLog {
@@ -33,8 +51,10 @@ impl WriteLog {
             node,
             file: BufReader::new(File::open(path).expect("open the writer's log")),
             partial_line: String::new(),
-            acknowledged: BTreeSet::new(),
-            latest: 0,
+            acknowledged: BTreeMap::new(),
+            vanished: Vec::new(),
+            latest_write: None,
+            latest_lock: None,
             gap_start_ns: None,
             longest_gap: Duration::ZERO,
         }
@@ -53,7 +73,9 @@ impl WriteLog {
     }
 
     pub(super) fn has_written_since(&self, time_ns: u64) -> bool {
-        self.latest > time_ns
+        self.latest_write
+            .as_ref()
+            .is_some_and(|write| write.start_ns > time_ns)
     }
 
     pub(super) fn longest_gap(&self) -> Duration {
@@ -64,14 +86,11 @@ impl WriteLog {
         mem::take(&mut self.longest_gap)
     }
 
-    /// The paths that must exist in `/etc/pve/writes`.
-    pub(super) fn acknowledged(&self) -> impl Iterator<Item = String> {
-        self.acknowledged
-            .iter()
-            .map(|name| format!("node{}/{name}", self.node))
+    pub(super) fn acknowledged(&self) -> impl Iterator<Item = &AcknowledgedWrite> {
+        self.acknowledged.values()
     }
 
-    /// Reads the new lines, and panics if they report the loss of an acknowledged write.
+    /// Reads the new lines.
     pub(super) fn read(&mut self) {
         // Taken first, so that a pause of this process does not look like a gap.
         let now = now_ns();
@@ -85,25 +104,32 @@ impl WriteLog {
             let line = mem::take(&mut self.partial_line);
             let number = |word: &str| word.parse::<u64>().expect("the writer logs numbers");
             match line.split_whitespace().collect::<Vec<_>>()[..] {
-                ["wrote", name, time] => self.on_write(number(name), number(time)),
-                ["lost", name] => assert!(
-                    !self.acknowledged.contains(&number(name)),
-                    "node{} has lost its acknowledged write {name}",
-                    self.node
-                ),
+                ["wrote", path, start, end] => self.on_write(AcknowledgedWrite {
+                    node: self.node,
+                    path: path.to_owned(),
+                    start_ns: number(start),
+                    end_ns: number(end),
+                }),
+                ["lost", path] => self.vanished.extend(self.acknowledged.get(path).cloned()),
                 _ => panic!("unknown line in the writer's log: {line}"),
             }
         }
         self.extend_gap(now);
     }
 
-    fn on_write(&mut self, name: u64, acknowledged_ns: u64) {
-        self.latest = name;
-        if self.is_healthy() {
-            self.extend_gap(acknowledged_ns);
-            self.gap_start_ns = Some(acknowledged_ns);
-            self.acknowledged.insert(name);
+    fn on_write(&mut self, write: AcknowledgedWrite) {
+        // After a reboot, a node may get a lock again that it has lost.
+        let earlier = self.acknowledged.insert(write.path.clone(), write.clone());
+        self.vanished.extend(earlier);
+        if write.is_lock() {
+            self.latest_lock = Some(write);
+            return;
         }
+        if self.is_healthy() {
+            self.extend_gap(write.end_ns);
+            self.gap_start_ns = Some(write.end_ns);
+        }
+        self.latest_write = Some(write);
     }
 
     fn extend_gap(&mut self, until_ns: u64) {

@@ -35,6 +35,7 @@ fn healthy_nodes_keep_writing_with_coefficient_125() {
 fn the_same_faults_are_measured_on_corosync() {
     let mut bed = start(Flavour::Debian, &["token_coefficient: 125"]);
     bed.tolerate_outages();
+    bed.tolerate_losses();
     survive_faults(bed);
 }
 

@@ -45,6 +45,7 @@ fn measure(flavour: Flavour, nodes: NodeNumber) {
     });
     if flavour == Flavour::Debian {
         bed.tolerate_outages();
+        bed.tolerate_losses();
     }
     bed.machines.network().split_batches();
     bed.take_longest_gap();
