@@ -214,6 +214,26 @@ impl Testbed {
         self.await_return(&all);
     }
 
+    /// Makes the last machine the arbiter of two nodes, and waits for its vote.
+    pub fn add_arbiter(&mut self) {
+        let machine = *self.machines.numbers().last().expect("there is a spare");
+        let address = Network::address(machine);
+        self.run(machine, "dpkg --install /opt/arbiter.deb");
+        let add =
+            format!("corosyncctl arbiter add {address} | ssh {address} corosync-arbiter join");
+        self.run(1, &accepting_host_key(machine, &add));
+        self.await_third_vote();
+    }
+
+    /// Runs corosync-qnetd for two nodes on the last machine, and waits for its vote.
+    pub fn add_qdevice(&mut self) {
+        let machine = *self.machines.numbers().last().expect("there is a spare");
+        self.run(machine, START_QNETD);
+        let setup = format!("pvecm qdevice setup {}", Network::address(machine));
+        self.run(1, &accepting_host_key(machine, &setup));
+        self.await_third_vote();
+    }
+
     /// Stops watching a node that is no longer a member.
     pub fn dismiss(&mut self, node: NodeNumber) {
         self.members.remove(&node);
@@ -326,6 +346,12 @@ impl Testbed {
     pub fn wait(&mut self, what: &str, condition: impl FnMut(&Self) -> bool) {
         let is_reached = self.poll_until(self.patience, condition);
         assert!(is_reached, "not reached in {:?}: {what}", self.patience);
+    }
+
+    fn await_third_vote(&mut self) {
+        for node in self.nodes() {
+            self.await_condition(node, "corosync-quorumtool -si | grep 'Total votes: *3$'");
+        }
     }
 
     fn start_guests(&mut self) {
@@ -482,6 +508,12 @@ pub fn accepting_host_key(machine: NodeNumber, script: &str) -> String {
         "ssh-keyscan -T 60 -t rsa {address} >/root/.ssh/known_hosts && {script} && : >/root/.ssh/known_hosts"
     )
 }
+
+/// What the installation of Debian's package does.
+const START_QNETD: &str = "
+    useradd --system coroqnetd && corosync-qnetd-certutil -i && chown -R coroqnetd /etc/corosync/qnetd &&
+    systemctl start corosync-qnetd
+";
 
 /// Prints the paths that the writers have created. A pattern without a match prints itself.
 const LIST_WRITES: &str = r"cd /etc/pve && printf '%s\n' writes/*/* priv/lock/series-*";

@@ -5,7 +5,7 @@ use std::env;
 use corosync_client::admin::Remedy;
 use lab::{
     Flavour, Network,
-    proxmox::{Setup, Testbed, accepting_host_key},
+    proxmox::{Setup, Testbed},
     sandbox::Test,
     system_tests,
 };
@@ -78,7 +78,7 @@ fn our_changes_survive_an_edit_and_a_join() {
     });
     bed.run(1, "corosyncctl config set totem.token 4000");
     bed.run(2, "corosyncctl config set totem.window_size 40");
-    add_arbiter(&mut bed);
+    bed.add_arbiter();
     bed.run(2, "corosyncctl key rotate");
     bed.run(2, "diff /etc/pve/corosync.conf /etc/corosync/corosync.conf");
 
@@ -104,7 +104,7 @@ fn the_arbiter_survives_an_edit_and_saves_the_last_node() {
         spares: 1,
         ..Setup::new(2)
     });
-    add_arbiter(&mut bed);
+    bed.add_arbiter();
     bed.edit(2, SET_MAX_MESSAGES);
     bed.cut_power(1);
     bed.await_condition(2, "pvecm status | grep 'Nodes: *1$'");
@@ -146,18 +146,6 @@ pub(crate) fn doctor_names_a_token_that_outlasts_the_watchdog() {
         follow(flavour, &report, &remedy, |_| bed.edit(1, edit));
         bed.await_condition(1, &format!("! {is_named}"));
         bed.await_health();
-    }
-}
-
-/// Makes the last machine the arbiter of two nodes, and waits for its vote.
-fn add_arbiter(bed: &mut Testbed) {
-    let machine = *bed.machines.numbers().last().expect("there is a spare");
-    let address = Network::address(machine);
-    bed.run(machine, "dpkg --install /opt/arbiter.deb");
-    let add = format!("corosyncctl arbiter add {address} | ssh {address} corosync-arbiter join");
-    bed.run(1, &accepting_host_key(machine, &add));
-    for node in bed.nodes() {
-        bed.await_condition(node, "pvecm status | grep 'Total votes: *3$'");
     }
 }
 

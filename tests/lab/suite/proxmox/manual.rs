@@ -2,8 +2,7 @@
 //! `DEBIAN_COROSYNC=1` they run on Debian's corosync, which fails the join with a lagging pmxcfs.
 
 use lab::{
-    Network,
-    proxmox::{Setup, Testbed, accepting_host_key},
+    proxmox::{Setup, Testbed},
     sandbox::Test,
     system_tests,
 };
@@ -85,9 +84,7 @@ fn a_qdevice_is_set_up_and_removed() {
         spares: 1,
         ..Setup::new(2)
     });
-    bed.run(3, START_QNETD);
-    let setup = format!("pvecm qdevice setup {}", Network::address(3));
-    bed.run(1, &accepting_host_key(3, &setup));
+    bed.add_qdevice();
     await_votes(&mut bed, 3);
 
     bed.cut_power(1);
@@ -112,9 +109,3 @@ fn await_votes(bed: &mut Testbed, votes: u32) {
     }
     bed.await_health();
 }
-
-/// What the installation of Debian's package does.
-const START_QNETD: &str = "
-    useradd --system coroqnetd && corosync-qnetd-certutil -i && chown -R coroqnetd /etc/corosync/qnetd &&
-    systemctl start corosync-qnetd
-";
