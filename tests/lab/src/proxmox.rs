@@ -12,6 +12,7 @@
 //! Proxmox' programs come from the directory that `PROXMOX_DIR` names. Without it, the scripts in
 //! `proxmox/stand_in` take their place. See `docs/internals/testing.md`.
 
+pub mod search;
 mod setup;
 mod writes;
 

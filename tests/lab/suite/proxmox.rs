@@ -12,6 +12,7 @@ mod loss;
 mod manual;
 mod takeover;
 mod unit;
+mod writes;
 
 pub(crate) fn tests() -> Vec<Test> {
     [
@@ -22,6 +23,7 @@ pub(crate) fn tests() -> Vec<Test> {
         hung::tests(),
         takeover::tests(),
         unit::tests(),
+        writes::tests(),
         loss::tests(),
         large::tests(),
     ]

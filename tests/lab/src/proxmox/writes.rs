@@ -31,7 +31,7 @@ pub(super) struct WriteLog {
     acknowledged: BTreeMap<String, AcknowledgedWrite>,
     /// The acknowledged writes that the node itself has missed later.
     pub(super) vanished: Vec<AcknowledgedWrite>,
-    pub(super) latest_write: Option<AcknowledgedWrite>,
+    latest_write: Option<AcknowledgedWrite>,
     pub(super) latest_lock: Option<AcknowledgedWrite>,
     /// When the present gap began; `None` while the node is faulty.
     gap_start_ns: Option<u64>,
@@ -88,6 +88,15 @@ impl WriteLog {
 
     pub(super) fn acknowledged(&self) -> impl Iterator<Item = &AcknowledgedWrite> {
         self.acknowledged.values()
+    }
+
+    /// Returns the writes that began before this time. From now on, they may be deleted.
+    pub(super) fn take_acknowledged(&mut self, before_ns: u64) -> Vec<AcknowledgedWrite> {
+        let is_earlier = |write: &AcknowledgedWrite| write.start_ns < before_ns;
+        let earlier = self.acknowledged().filter(|write| is_earlier(write));
+        let earlier = earlier.cloned().collect();
+        self.acknowledged.retain(|_, write| !is_earlier(write));
+        earlier
     }
 
     /// Reads the new lines.

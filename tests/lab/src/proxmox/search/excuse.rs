@@ -1,0 +1,177 @@
+//! The limits of the guarantee that no acknowledged write is lost.
+//!
+//! Each excuse needs a fault of the writer's node and another fault elsewhere. So a single fault is
+//! never excused.
+
+use crate::{
+    NodeNumber,
+    faults::{FaultKind, FaultSpan},
+    proxmox::writes::AcknowledgedWrite,
+};
+
+/// Why the guarantee does not cover a write.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Excuse {
+    /// The writer failed, and a quorum of the others had not stored the write: at least one crashed
+    /// or hung while it was sent, and the rest were away.
+    NeverStored,
+    /// The nodes of a pair wrote alone, one after the other, and did not meet in between.
+    QuorumInTurn,
+}
+
+/// What happened in one round.
+pub(super) struct RoundHistory {
+    pub(super) nodes: NodeNumber,
+    pub(super) start_ns: u64,
+    pub(super) faults: Vec<FaultSpan>,
+    /// In the order of their acknowledgements.
+    pub(super) writes: Vec<AcknowledgedWrite>,
+}
+
+impl RoundHistory {
+    pub(super) fn excuse(&self, lost: &AcknowledgedWrite) -> Option<Excuse> {
+        if self.nodes == 2 && self.was_written_in_turn(lost) {
+            return Some(Excuse::QuorumInTurn);
+        }
+        self.was_never_stored(lost).then_some(Excuse::NeverStored)
+    }
+
+    fn was_never_stored(&self, lost: &AcknowledgedWrite) -> bool {
+        let mut own_faults = self.faults_of(lost.node);
+        if !own_faults.any(|span| span.end_ns > lost.start_ns) {
+            return false;
+        }
+        let mut interrupted = 0;
+        let mut away = 0;
+        for node in (1..=self.nodes).filter(|&node| node != lost.node) {
+            if self.faults_of(node).any(|span| interrupts(span, lost)) {
+                interrupted += 1;
+            } else if self.faults_of(node).any(|span| is_away(span, lost)) {
+                away += 1;
+            }
+        }
+        // One node of a pair has quorum with the third vote.
+        let quorum = if self.nodes == 2 {
+            1
+        } else {
+            self.nodes / 2 + 1
+        };
+        interrupted > 0 && interrupted + away >= quorum
+    }
+
+    /// At the merge, pmxcfs keeps the longer of two turns, so the write may belong to either.
+    fn was_written_in_turn(&self, lost: &AcknowledgedWrite) -> bool {
+        let writes: Vec<_> = self
+            .writes
+            .iter()
+            .filter(|write| !write.is_lock())
+            .collect();
+        let turns: Vec<_> = writes
+            .chunk_by(|one, other| one.node == other.node)
+            .collect();
+        turns.windows(2).any(|pair| {
+            let [first, second] = [pair[0], pair[1]];
+            let start_ns = first[0].end_ns.saturating_sub(MARGIN_NS);
+            let end_ns = second[second.len() - 1].end_ns + MARGIN_NS;
+            first.len() >= TURN_WRITES_MIN
+                && (start_ns..end_ns).contains(&lost.end_ns)
+                && self.is_handover(first[first.len() - 1], second[0])
+        })
+    }
+
+    /// Whether one fault had left the node of `last` alone, and another one then ended its turn.
+    fn is_handover(&self, last: &AcknowledgedWrite, next: &AcknowledgedWrite) -> bool {
+        let ends_turn =
+            |span: &FaultSpan| span.start_ns < next.end_ns && span.end_ns > last.start_ns;
+        self.faults_of(next.node).any(|earlier| {
+            let mut later = self.faults_of(last.node).filter(|&span| span != earlier);
+            earlier.start_ns < last.start_ns && later.any(ends_turn)
+        })
+    }
+
+    fn faults_of(&self, node: NodeNumber) -> impl Iterator<Item = &FaultSpan> {
+        self.faults
+            .iter()
+            .filter(move |span| span.fault.victims(self.nodes).contains(&node))
+    }
+}
+
+/// Whether the fault can have come between the arrival of a write on its node, and the database.
+fn interrupts(span: &FaultSpan, write: &AcknowledgedWrite) -> bool {
+    let last_arrival_ns = match span.fault.kind {
+        // The daemon goes on receiving for a pmxcfs that hangs.
+        FaultKind::ApplicationStall | FaultKind::HungDisk => span.end_ns,
+        FaultKind::Stall
+        | FaultKind::Pause
+        | FaultKind::Crash
+        | FaultKind::ApplicationCrash
+        | FaultKind::PowerLoss => span.start_ns,
+        _ => return false,
+    };
+    write.start_ns < last_arrival_ns && span.start_ns < write.end_ns + MARGIN_NS
+}
+
+fn is_away(span: &FaultSpan, write: &AcknowledgedWrite) -> bool {
+    span.fault.kind != FaultKind::Loss
+        && span.start_ns < write.start_ns
+        && write.end_ns < span.end_ns
+}
+
+/// How long a busy host may take to store a write, or to report a fault.
+const MARGIN_NS: u64 = 1_000_000_000;
+/// While both nodes write, one may by chance get two acknowledgements in a row.
+const TURN_WRITES_MIN: usize = 3;
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::faults::Round;
+
+    #[test]
+    fn a_hung_node_is_an_excuse_only_if_no_healthy_one_is_needed_for_quorum() {
+        let faults = "app-stall:2:20:0 power:1:20:5";
+        assert_eq!(excuse(2, faults, &[(1, 4)]), Some(Excuse::NeverStored));
+        assert_eq!(excuse(3, faults, &[(1, 4)]), None);
+        assert_eq!(excuse(2, "app-stall:2:20:0", &[(1, 4)]), None);
+    }
+
+    #[test]
+    fn a_node_that_crashed_long_before_was_not_sent_the_write() {
+        assert_eq!(excuse(2, "crash:2:20:0 cut:1:9:10", &[(1, 9)]), None);
+    }
+
+    #[test]
+    fn turns_need_a_pair_and_two_faults() {
+        let writes = [(1, 1), (1, 2), (1, 3), (2, 15)];
+        let faults = "restart:2:9:0 cut:1:20:4";
+        assert_eq!(excuse(2, faults, &writes), Some(Excuse::QuorumInTurn));
+        assert_eq!(excuse(3, faults, &writes), None);
+        assert_eq!(excuse(2, "split:1:20:0", &writes), None);
+    }
+
+    /// Each write is a node and a second. The first one is lost.
+    fn excuse(nodes: NodeNumber, faults: &str, writes: &[(NodeNumber, u64)]) -> Option<Excuse> {
+        let ns = |time: Duration| u64::try_from(time.as_nanos()).expect("it is short");
+        let Round(faults) = faults.parse().expect("a round");
+        let spans = faults.into_iter().map(|fault| FaultSpan {
+            fault,
+            start_ns: ns(fault.start),
+            end_ns: ns(fault.start + fault.length),
+        });
+        let writes = writes.iter().map(|&(node, second)| AcknowledgedWrite {
+            node,
+            path: String::new(),
+            start_ns: ns(Duration::from_secs(second)),
+            end_ns: ns(Duration::from_secs(second)),
+        });
+        let history = RoundHistory {
+            nodes,
+            start_ns: 0,
+            faults: spans.collect(),
+            writes: writes.collect(),
+        };
+        history.excuse(&history.writes[0])
+    }
+}

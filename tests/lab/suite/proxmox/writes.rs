@@ -1,0 +1,253 @@
+//! The [search for lost writes](lab::proxmox::search), and the rounds that once lost some.
+//!
+//! `FROM` and `SEEDS` select the random rounds of each cluster. `WRITES` has rounds to repeat, and
+//! `WRITES_ROUNDS` says how often. Debian's corosync is only measured.
+
+use std::{
+    env,
+    fs::{self, File},
+    io::Write as _,
+    process::Command,
+};
+
+use lab::{
+    Flavour,
+    faults::Round,
+    proxmox::search::{ClusterShape, RoundVerdict, WriteSearch},
+    sandbox::{self, Need, Test},
+    system_tests,
+};
+
+use super::MACHINES;
+
+pub(super) fn tests() -> Vec<Test> {
+    if env::var_os("WRITES").is_some() {
+        return system_tests![[MACHINES, DISKS] the_given_rounds_lose_no_write];
+    }
+    system_tests![
+        [MACHINES, DISKS] random_faults_of_three_nodes_lose_no_write,
+        [MACHINES, DISKS] random_faults_of_five_nodes_lose_no_write,
+        [MACHINES, DISKS] random_faults_with_a_qdevice_lose_no_write,
+        [MACHINES, DISKS] random_faults_with_an_arbiter_lose_no_write,
+        [MACHINES, DISKS] random_faults_are_measured_on_corosync,
+        [MACHINES, DISKS] an_outdated_pmxcfs_never_writes_alone,
+        [MACHINES, DISKS] a_writer_that_is_cut_off_loses_no_write,
+        [MACHINES, DISKS] pmxcfs_rejoins_after_a_stall_of_its_daemon,
+    ]
+}
+
+fn random_faults_of_three_nodes_lose_no_write() {
+    search(Flavour::under_test(), ClusterShape::Three);
+}
+
+fn random_faults_of_five_nodes_lose_no_write() {
+    search(Flavour::under_test(), ClusterShape::Five);
+}
+
+fn random_faults_with_a_qdevice_lose_no_write() {
+    search(Flavour::under_test(), ClusterShape::Qdevice);
+}
+
+fn random_faults_with_an_arbiter_lose_no_write() {
+    search(Flavour::Ours, ClusterShape::Arbiter);
+}
+
+fn random_faults_are_measured_on_corosync() {
+    search(Flavour::Debian, ClusterShape::Three);
+}
+
+/// One node misses writes. When it returns, it has quorum with the vote of a node whose pmxcfs is
+/// out of the group.
+fn an_outdated_pmxcfs_never_writes_alone() {
+    run_known(&[
+        "app-crash:3:30:0 restart:2:8:2 restart:1:16:9",
+        "app-crash:1:6:0 app-crash:2:10:3 app-crash:3:10:3",
+        "crash:2:11.4:0 cut:1:7.3:6.8",
+        "restart:3:11.9:0 mute:1:8.2:8",
+        "restart:2:12.9:0 cut:3:7.9:6",
+        "restart:2:9.6:0 cut:3:12:0.4",
+        "restart:1:11:0 cut:2:12:3",
+        "restart:3:13:0 cut:1:12:4",
+        "restart:2:15:0 cut:3:12:6",
+        "restart:1:10.5:0 cut:3:12:2",
+    ]);
+}
+
+fn a_writer_that_is_cut_off_loses_no_write() {
+    run_known(&["cut:1:9:0", "cut:2:9:0", "cut:3:9:0"].repeat(4));
+}
+
+/// pmxcfs gets a write without quorum, leaves its group, and joins again on the same handle.
+fn pmxcfs_rejoins_after_a_stall_of_its_daemon() {
+    run_known(&["stall:1:9:0", "stall:2:9:0", "stall:3:9:0"].repeat(2));
+}
+
+/// The text is `[corosync] [SHAPE] ROUND[; ROUND ...]`.
+fn the_given_rounds_lose_no_write() {
+    let text = env::var("WRITES").expect("it is set");
+    let (flavour, text) = match text.strip_prefix("corosync ") {
+        Some(rest) => (Flavour::Debian, rest),
+        None => (Flavour::under_test(), text.as_str()),
+    };
+    let mut shapes = ClusterShape::ALL.into_iter();
+    let named = shapes.find_map(|shape| Some((shape, text.strip_prefix(shape.name())?)));
+    let (shape, text) = named.unwrap_or((ClusterShape::Three, text));
+    let rounds: Vec<Round> = text.split(';').map(parse).collect();
+
+    let mut series = RoundSeries::new(flavour, shape);
+    for _ in 0..setting("WRITES_ROUNDS").unwrap_or(1) {
+        for round in &rounds {
+            series.run(round);
+        }
+    }
+    series.finish();
+}
+
+fn search(flavour: Flavour, shape: ClusterShape) {
+    let from = setting("FROM").unwrap_or(0);
+    let mut series = RoundSeries::new(flavour, shape);
+    for seed in from..from + setting("SEEDS").unwrap_or(3) {
+        let round = series.cluster().draw(seed);
+        series.run(&round);
+    }
+    series.finish();
+}
+
+/// Runs the first three rounds, or all with `FULL=1`. None may need an excuse.
+fn run_known(rounds: &[&str]) {
+    let count = if env::var_os("FULL").is_some() {
+        rounds.len()
+    } else {
+        3
+    };
+    let mut series = RoundSeries::new(Flavour::under_test(), ClusterShape::Three);
+    for round in &rounds[..count] {
+        series.run(&parse(round));
+    }
+    series.finish();
+    assert!(series.excused == 0 || series.flavour == Flavour::Debian);
+}
+
+/// Counts and reports rounds.
+struct RoundSeries {
+    flavour: Flavour,
+    shape: ClusterShape,
+    /// `None` until a round needs it, and again after it has not recovered.
+    cluster: Option<WriteSearch>,
+    kept: u32,
+    excused: u32,
+    lost: u32,
+    stuck: u32,
+}
+
+impl RoundSeries {
+    fn new(flavour: Flavour, shape: ClusterShape) -> Self {
+        Self {
+            flavour,
+            shape,
+            cluster: None,
+            kept: 0,
+            excused: 0,
+            lost: 0,
+            stuck: 0,
+        }
+    }
+
+    fn cluster(&mut self) -> &mut WriteSearch {
+        self.cluster
+            .get_or_insert_with(|| WriteSearch::start(self.flavour, self.shape))
+    }
+
+    fn run(&mut self, round: &Round) {
+        let case = format!("{} {round}", self.name());
+        let cluster = self.cluster();
+        // As in the journals, which also have all earlier rounds.
+        let time = sandbox::run(Command::new("date").arg("+%T.%3N"));
+        let time = time.trim();
+        let result = cluster.run(round);
+        match &result {
+            Ok(report) => log(&format!("{time} {case:52} {report}")),
+            Err(reason) => log(&format!("{time} {case:52} STUCK {reason}")),
+        }
+        let verdict = result.map(|report| report.verdict);
+        if verdict != Ok(RoundVerdict::Kept) {
+            cluster.keep_logs(&format!(".{}", time.replace(':', "")));
+            log(&format!("    repeat: {}", command_for(&case)));
+        }
+        match verdict {
+            Ok(RoundVerdict::Kept) => self.kept += 1,
+            Ok(RoundVerdict::Excused(..)) => self.excused += 1,
+            Ok(RoundVerdict::Broken(_)) => self.lost += 1,
+            Err(_) => {
+                self.stuck += 1;
+                self.cluster = None;
+            }
+        }
+    }
+
+    fn finish(&mut self) {
+        self.cluster = None;
+        let Self {
+            kept,
+            excused,
+            lost,
+            stuck,
+            ..
+        } = *self;
+        let summary = format!(
+            "{}: {} rounds, {lost} with a lost write, {stuck} without recovery, {excused} excused",
+            self.name(),
+            kept + excused + lost + stuck
+        );
+        log(&summary);
+        assert!(
+            lost + stuck == 0 || self.flavour == Flavour::Debian,
+            "{summary}"
+        );
+    }
+
+    fn name(&self) -> String {
+        match self.flavour {
+            Flavour::Ours => self.shape.name().to_owned(),
+            Flavour::Debian => format!("corosync {}", self.shape.name()),
+        }
+    }
+}
+
+fn command_for(case: &str) -> String {
+    let mut words = vec![format!("tests/run writes --only '{case}'")];
+    for (variable, option) in [
+        ("PROXMOX_DIR", "--proxmox"),
+        ("COROSYNC_DEB", "--deb"),
+        ("COROSYNC_BIN", "--daemon"),
+    ] {
+        if let Ok(path) = env::var(variable) {
+            words.push(format!("{option} '{path}'"));
+        }
+    }
+    words.join(" ")
+}
+
+/// Also appends to a file, because a test's output appears only at its end.
+fn log(line: &str) {
+    println!("{line}");
+    let directory = sandbox::target_dir().join("system-logs");
+    fs::create_dir_all(&directory).expect("create a directory");
+    let file = File::options()
+        .append(true)
+        .create(true)
+        .open(directory.join("writes.log"));
+    // In one call, because other tests append, too.
+    file.and_then(|mut file| file.write_all(format!("{line}\n").as_bytes()))
+        .expect("write a file");
+}
+
+fn parse(text: &str) -> Round {
+    text.parse().unwrap_or_else(|error| panic!("{error}"))
+}
+
+fn setting(name: &str) -> Option<u64> {
+    Some(env::var(name).ok()?.parse().expect("a number"))
+}
+
+const DISKS: Need = Need::Packages(&["e2fsprogs"]);
