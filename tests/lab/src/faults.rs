@@ -9,7 +9,7 @@ use std::{fmt, str::FromStr, time::Duration};
 
 use fastrand::Rng;
 
-pub use self::injection::{FaultSpan, Injection};
+pub use self::injection::{FaultSpan, FaultTarget, Injection};
 use crate::NodeNumber;
 
 /// Faults that may overlap. In its text form, spaces separate them.
@@ -63,6 +63,8 @@ pub enum FaultKind {
     PowerLoss,
     /// Writes to the machine's state disk block.
     HungDisk,
+    /// No fault, and never drawn: the workload of all other nodes pauses, so only this one sends.
+    Solo,
 }
 
 impl Round {
@@ -91,6 +93,7 @@ impl TimedFault {
     #[must_use]
     pub fn victims(self, nodes: NodeNumber) -> Vec<NodeNumber> {
         match self.kind {
+            FaultKind::Solo => Vec::new(),
             FaultKind::DeadSwitch => (1..=nodes).collect(),
             // Either node of a pair may lose.
             FaultKind::Split if nodes == 2 => vec![1, 2],
@@ -125,7 +128,7 @@ impl TimedFault {
         let [name, node, length, start] = text.split(':').collect::<Vec<_>>()[..] else {
             return None;
         };
-        let mut kinds = KINDS.into_iter().chain(ALIASES);
+        let mut kinds = KINDS.into_iter().chain(NOT_DRAWN);
         let (kind, _) = kinds.find(|(_, known)| *known == name)?;
         let seconds = |word: &str| Duration::try_from_secs_f64(word.parse().ok()?).ok();
         Some(Self {
@@ -144,7 +147,10 @@ fn in_tenths(time: Duration) -> Duration {
 
 impl fmt::Display for TimedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let found = KINDS.into_iter().find(|(kind, _)| *kind == self.kind);
+        let found = KINDS
+            .into_iter()
+            .chain(NOT_DRAWN)
+            .find(|(kind, _)| *kind == self.kind);
         let (_, name) = found.expect("each kind has a name");
         let length = self.length.as_secs_f32();
         let start = self.start.as_secs_f32();
@@ -189,7 +195,11 @@ const KINDS: [(FaultKind, &str); 15] = [
     (FaultKind::PowerLoss, "power"),
     (FaultKind::HungDisk, "disk"),
 ];
-const ALIASES: [(FaultKind, &str); 1] = [(FaultKind::ApplicationCrash, "nofs")];
+/// Further names in the text form.
+const NOT_DRAWN: [(FaultKind, &str); 2] = [
+    (FaultKind::Solo, "solo"),
+    (FaultKind::ApplicationCrash, "nofs"),
+];
 
 const LENGTH_MIN: Duration = Duration::from_millis(500);
 

@@ -30,7 +30,7 @@ use self::writes::WriteLog;
 use crate::{
     Network, NodeNumber,
     containers::Containers,
-    faults::{FaultSpan, Injection, Round},
+    faults::{FaultSpan, FaultTarget, Injection, Round},
     now_ns,
 };
 
@@ -159,7 +159,12 @@ impl Testbed {
     /// Marks the victims of a round as faulty, and returns when its last fault has ended.
     pub fn inject(&mut self, round: &Round) -> Vec<FaultSpan> {
         let nodes = *self.nodes().last().expect("there is a member");
-        let mut injection = Injection::new(round, nodes, "pve-cluster");
+        let target = FaultTarget {
+            nodes,
+            application: "pve-cluster",
+            workload: "writer",
+        };
+        let mut injection = Injection::new(round, target);
         for victim in round.0.iter().flat_map(|fault| fault.victims(nodes)) {
             self.mark_faulty(victim);
         }

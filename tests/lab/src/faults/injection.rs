@@ -12,13 +12,23 @@ use crate::{NodeNumber, containers::Containers, now_ns};
 /// faults stop the same program, it continues when the first one ends.
 #[derive(Debug)]
 pub struct Injection {
-    nodes: NodeNumber,
-    application: &'static str,
+    target: FaultTarget,
     start_ns: u64,
     steps: VecDeque<FaultStep>,
     /// These have no end yet.
     active: Vec<FaultSpan>,
     ended: Vec<FaultSpan>,
+}
+
+/// The cluster that gets the faults.
+#[derive(Clone, Copy, Debug)]
+pub struct FaultTarget {
+    /// The nodes are the machines from 1 to this number.
+    pub nodes: NodeNumber,
+    /// The name of the service that is the daemon's client.
+    pub application: &'static str,
+    /// The name of the service that keeps the application busy.
+    pub workload: &'static str,
 }
 
 /// When a fault really happened, as in [`now_ns`]. A busy host delays it.
@@ -39,22 +49,23 @@ enum FaultStep {
 }
 
 impl Injection {
-    /// Starts the round's clock. The cluster consists of machines 1 to `nodes`, and `application`
-    /// is the name of a service on them.
+    /// Starts the round's clock.
     ///
     /// # Panics
-    /// If a fault names another node.
+    /// If a fault names a node that the target lacks.
     #[must_use]
-    pub fn new(round: &Round, nodes: NodeNumber, application: &'static str) -> Self {
+    pub fn new(round: &Round, target: FaultTarget) -> Self {
         let mut steps = Vec::new();
         for &fault in &round.0 {
-            assert!((1..=nodes).contains(&fault.node), "{fault}: no such node");
+            assert!(
+                (1..=target.nodes).contains(&fault.node),
+                "{fault}: no such node"
+            );
             steps.extend([FaultStep::Begin(fault), FaultStep::End(fault)]);
         }
         steps.sort_by_key(|step| step.time());
         Self {
-            nodes,
-            application,
+            target,
             start_ns: now_ns(),
             steps: steps.into(),
             active: Vec::new(),
@@ -106,6 +117,7 @@ impl Injection {
             | FaultKind::Loss
             | FaultKind::Split
             | FaultKind::DeadSwitch => return self.update_network(machines, Some(fault)),
+            FaultKind::Solo => return self.signal_other_workloads(machines, fault.node, "STOP"),
             _ if !machines.is_running(fault.node) => return,
             FaultKind::PowerLoss => return machines.cut_power(fault.node),
             FaultKind::HungDisk => return machines.set_disk_hung(fault.node, true),
@@ -131,6 +143,7 @@ impl Injection {
             | FaultKind::Loss
             | FaultKind::Split
             | FaultKind::DeadSwitch => self.update_network(machines, None),
+            FaultKind::Solo => self.signal_other_workloads(machines, fault.node, "CONT"),
             FaultKind::PowerLoss => {
                 self.update_network(machines, None);
                 if !machines.is_running(fault.node) {
@@ -150,11 +163,17 @@ impl Injection {
         }
     }
 
+    fn signal_other_workloads(&self, machines: &mut Containers, node: NodeNumber, name: &str) {
+        for other in (1..=self.target.nodes).filter(|&other| other != node) {
+            run_unless_off(machines, other, &signal(name, self.target.workload));
+        }
+    }
+
     fn units(&self, kind: FaultKind) -> String {
         match kind {
             FaultKind::Stall | FaultKind::Crash | FaultKind::Restart => "corosync".to_owned(),
-            FaultKind::Pause => format!("corosync {}", self.application),
-            _ => self.application.to_owned(),
+            FaultKind::Pause => format!("corosync {}", self.target.application),
+            _ => self.target.application.to_owned(),
         }
     }
 
@@ -182,8 +201,8 @@ impl Injection {
             FaultKind::Deaf => to == fault.node,
             FaultKind::DeadSwitch => true,
             FaultKind::Split => {
-                let side = fault.smaller_side(self.nodes);
-                from.max(to) <= self.nodes && side.contains(&from) != side.contains(&to)
+                let side = fault.smaller_side(self.target.nodes);
+                from.max(to) <= self.target.nodes && side.contains(&from) != side.contains(&to)
             }
             _ => false,
         }

@@ -73,8 +73,14 @@ fn an_outdated_pmxcfs_never_writes_alone() {
     ]);
 }
 
+/// The only sender usually holds the token, so it can still send after the cut.
 fn a_writer_that_is_cut_off_loses_no_write() {
-    run_known(&["cut:1:9:0", "cut:2:9:0", "cut:3:9:0"].repeat(4));
+    let rounds = [
+        "solo:1:2:0 cut:1:9:1",
+        "solo:2:2:0 cut:2:9:1",
+        "solo:3:2:0 cut:3:9:1",
+    ];
+    run_known(&rounds.repeat(4));
 }
 
 /// pmxcfs gets a write without quorum, leaves its group, and joins again on the same handle.
