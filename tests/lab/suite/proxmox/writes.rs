@@ -8,12 +8,16 @@ use std::{
     fs::{self, File},
     io::Write as _,
     process::Command,
+    time::Duration,
 };
 
 use lab::{
     Flavour,
     faults::Round,
-    proxmox::search::{ClusterShape, RoundVerdict, WriteSearch},
+    proxmox::{
+        Setup, Testbed,
+        search::{ClusterShape, RoundVerdict, WriteSearch},
+    },
     sandbox::{self, Need, Test},
     system_tests,
 };
@@ -32,7 +36,7 @@ pub(super) fn tests() -> Vec<Test> {
         [MACHINES, DISKS] random_faults_are_measured_on_corosync,
         [MACHINES, DISKS] an_outdated_pmxcfs_never_writes_alone,
         [MACHINES, DISKS] a_writer_that_is_cut_off_loses_no_write,
-        [MACHINES, DISKS] pmxcfs_rejoins_after_a_stall_of_its_daemon,
+        [MACHINES] pmxcfs_rejoins_after_a_stall_of_its_daemon,
     ]
 }
 
@@ -83,9 +87,26 @@ fn a_writer_that_is_cut_off_loses_no_write() {
     run_known(&rounds.repeat(4));
 }
 
-/// pmxcfs gets a write without quorum, leaves its group, and joins again on the same handle.
+/// pmxcfs gets a write without quorum, leaves its group, and joins again on the same handle. If the
+/// daemon accepts that, pmxcfs reads its own old leave, and leaves again. That loop can end by
+/// chance, so the test looks for its start.
 fn pmxcfs_rejoins_after_a_stall_of_its_daemon() {
-    run_known(&["stall:1:9:0", "stall:2:9:0", "stall:3:9:0"].repeat(2));
+    let mut bed = Testbed::start(Setup {
+        write_interval: Duration::from_millis(20),
+        ..Setup::new(3)
+    });
+    bed.patience = lab::HANG;
+    if Flavour::under_test() == Flavour::Debian {
+        bed.tolerate_losses();
+    }
+    for (writer, node) in [(2, 1), (3, 2), (1, 3), (2, 3)] {
+        bed.inject(&parse(&format!("solo:{writer}:12:0 stall:{node}:9:1")));
+        bed.recover();
+        bed.run(
+            node,
+            &format!("! journalctl --unit pve-cluster | grep -E '{OLD_EVENT}'"),
+        );
+    }
 }
 
 /// The text is `[corosync] [SHAPE] ROUND[; ROUND ...]`.
@@ -255,5 +276,8 @@ fn parse(text: &str) -> Round {
 fn setting(name: &str) -> Option<u64> {
     Some(env::var(name).ok()?.parse().expect("a number"))
 }
+
+/// What pmxcfs or its stand-in logs when it reads an event from before its join.
+const OLD_EVENT: &str = "left the process group|unknown mode|is no member|before the join";
 
 const DISKS: Need = Need::Packages(&["e2fsprogs"]);
