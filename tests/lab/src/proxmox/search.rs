@@ -245,9 +245,9 @@ impl WriteSearch {
         for (index, paths) in directories.enumerate() {
             let name = format!("finished-{index}");
             fs::write(self.bed.file_of(1, &name), paths.join("\n")).expect("write a file");
-            script += &format!("xargs -a /var/lib/lab/{name} rmdir & ");
+            script += &format!("timeout 8 xargs -a /var/lib/lab/{name} rmdir & ");
         }
-        // What remains after an error is removed after the next round.
+        // What remains after an error, or on a busy host, is removed after the next round.
         self.bed.run(1, &(script + "wait"));
     }
 }
