@@ -1,7 +1,10 @@
 //! Proxmox VE on this daemon. The [test bed](lab::proxmox) checks its invariants throughout each
 //! test, so many tests need no assertion of their own.
 
-use lab::sandbox::{Need, Test};
+use lab::{
+    proxmox::Testbed,
+    sandbox::{Need, Test},
+};
 
 pub(crate) mod commands;
 mod failover;
@@ -28,6 +31,18 @@ pub(crate) fn tests() -> Vec<Test> {
         large::tests(),
     ]
     .concat()
+}
+
+/// Waits until each healthy node has renewed its HA lock, which restarts its watchdog. Checks that
+/// its guest was never restarted.
+fn await_lock_renewal(bed: &mut Testbed) {
+    let nodes = bed.healthy_nodes();
+    let now = bed.run(nodes[0], "date +%s");
+    for node in nodes {
+        let lock = format!("/etc/pve/priv/lock/ha_agent_node{node}_lock");
+        bed.await_condition(node, &format!("[ $(stat -c %Y {lock}) -gt {now} ]"));
+        assert_eq!(bed.guest_starts(100 + u32::from(node)), [node]);
+    }
 }
 
 const MACHINES: Need = Need::Machines(lab::proxmox::PACKAGES);
