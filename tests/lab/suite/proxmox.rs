@@ -9,6 +9,7 @@ use lab::{
 pub(crate) mod commands;
 mod failover;
 pub(crate) mod file;
+pub(crate) mod group;
 pub(crate) mod hung;
 mod large;
 mod loss;
@@ -23,6 +24,7 @@ pub(crate) fn tests() -> Vec<Test> {
         commands::tests(),
         manual::tests(),
         file::tests(),
+        group::tests(),
         hung::tests(),
         takeover::tests(),
         unit::tests(),

@@ -41,6 +41,9 @@ fn test_of(kind: RemedyKind) -> &'static str {
         KillPmxcfs | IsolatePmxcfs => {
             name(&proxmox::hung::doctor_names_a_frozen_pmxcfs_and_its_advice_frees_the_others)
         }
+        StartPmxcfs | DoWithoutPmxcfs => {
+            name(&proxmox::group::a_lone_pmxcfs_is_read_only_and_each_way_out_works)
+        }
         RaiseProxmoxVersion => {
             name(&proxmox::file::doctor_finds_a_copy_that_has_overtaken_its_original)
         }
