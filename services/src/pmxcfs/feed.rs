@@ -40,7 +40,10 @@ pub(super) struct Feed {
     /// The number of events that were sent, and of those that pmxcfs is known to have read.
     sent: u64,
     read: u64,
-    /// For how long it has read nothing. `None` if it has caught up since the group last changed.
+    /// The members that have sent nothing since the group last changed. Each answers a change with
+    /// its state, so the synchronisation lasts at least as long as there is one.
+    silent: Vec<u32>,
+    /// For how long it has read nothing. `None` if it has read the last change and all answers.
     change_unread_for: Option<Duration>,
     /// When to ask next how far it has read, and the time between the last question and that one.
     query_at: Option<Instant>,
@@ -76,6 +79,7 @@ impl Feed {
             channel: Channel::Quorum,
             sent: 1,
             read: 0,
+            silent: Vec::new(),
             change_unread_for: None,
             query_at: None,
             query_interval: Duration::ZERO,
@@ -91,7 +95,8 @@ impl Feed {
         self.was_told_quorate
     }
 
-    /// For how long pmxcfs has read nothing, although a change of its group waits for it.
+    /// For how long pmxcfs has read nothing, although a change of its group, or an answer to that,
+    /// waits for it.
     pub(super) fn hung_for(&self) -> Duration {
         self.change_unread_for.unwrap_or_default()
     }
@@ -110,11 +115,29 @@ impl Feed {
     /// Takes the next event of the group. It waits for [`decide`](Self::decide), which can still
     /// take its quorum away.
     pub(super) fn push(&mut self, event: Event, is_quorate: bool) {
-        if matches!(event, Event::Cpg(cpg::Event::ConfigurationChange { .. })) {
-            self.change_unread_for.get_or_insert_default();
+        match &event {
+            Event::Cpg(event) => self.follow_sync(event),
+            Event::CpgLong(long) => self.follow_sync(&long.event),
+            _ => {}
         }
         self.bytes += bytes_of(&event);
         self.undecided.push(GroupEvent { event, is_quorate });
+    }
+
+    fn follow_sync(&mut self, event: &cpg::Event) {
+        match event {
+            cpg::Event::ConfigurationChange { members, .. } => {
+                self.change_unread_for.get_or_insert_default();
+                self.silent.clear();
+                if members.len() > 1 {
+                    self.silent.extend(members.iter().map(|it| it.nodeid));
+                }
+            }
+            cpg::Event::Deliver { nodeid, .. } | cpg::Event::PartialDeliver { nodeid, .. } => {
+                self.silent.retain(|node| node != nodeid);
+            }
+            cpg::Event::TotemConfigurationChange { .. } => {}
+        }
     }
 
     /// Decides whether the events so far have quorum.
@@ -203,7 +226,7 @@ impl Feed {
         let before = self.read;
         self.read = before.max(query.sent.saturating_sub(unread));
         let has_read_all = self.read == self.sent;
-        if has_read_all && self.bytes == 0 {
+        if has_read_all && self.bytes == 0 && self.silent.is_empty() {
             self.change_unread_for = None;
         } else if let Some(time) = &mut self.change_unread_for {
             if has_read_all || self.read > before {

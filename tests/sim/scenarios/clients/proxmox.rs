@@ -27,7 +27,7 @@ fn a_gap_in_the_leases_makes_no_pmxcfs_leave() {
 }
 
 #[test]
-fn a_hung_pmxcfs_blocks_the_others_for_less_than_twenty_seconds() {
+fn a_hung_pmxcfs_blocks_the_others_only_until_it_is_disconnected() {
     plans::a_disk_hangs_and_another_node_restarts();
 }
 

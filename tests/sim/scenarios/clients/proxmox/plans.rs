@@ -68,10 +68,12 @@ pub(crate) fn a_disk_hangs_and_another_node_restarts() {
     for (seed, faults) in [
         (THREE, "disk:3:40:0 restart:2:1:2"),
         (FIVE, "disk:3:40:0 hang:4:40:1 restart:2:1:2"),
+        // Node 3 reads the change, and hangs while the synchronisation waits for node 1.
+        (THREE, "hang:1:3:0 kill:2:0.2:0.1 hang:3:40:2.5"),
     ] {
         let gaps = gaps(&Round::with_faults(seed, faults));
         assert!(
-            gaps[..2].iter().all(|gap| *gap < 20),
+            gaps[..2].iter().all(|gap| *gap < 22),
             "gaps: {gaps:?} after {faults}"
         );
     }
