@@ -54,11 +54,20 @@ pub(crate) fn pmxcfs_sleeps_through_an_eviction() {
 /// The token returns after the leases have expired, and before the ring ends. A pmxcfs that
 /// discarded a write would leave, and need at least 6 s more.
 pub(crate) fn the_switch_returns_at_the_last_moment() {
-    for tenths in 56..63 {
-        let faults = format!("switch:1:{}:0", f64::from(tenths) / 10.0);
-        let gaps = gaps(&Round::with_faults(THREE, &faults));
+    // A lease is a 65th shorter than the token timeout, so a long timeout makes that easy to hit.
+    for faults in [
+        "switch:1:128.7:0",
+        "switch:1:128.9:0.01",
+        "switch:1:129.1:0.02",
+    ] {
+        let mut round = Round::with_faults(THREE, faults);
+        let timing = &mut round.options.timing;
+        timing.token_timeout = Duration::from_secs(130);
+        timing.peer_timeout = Duration::from_secs(260);
+        timing.detection = protocol::links::FailureDetection::Fast;
+        let gaps = gaps(&round);
         assert!(
-            gaps.iter().all(|gap| *gap < 9),
+            gaps.iter().all(|gap| *gap < 132),
             "gaps: {gaps:?} after {faults}"
         );
     }
