@@ -35,8 +35,8 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::PacingIgnored => scenario!(slow_hosts_start_together),
         M::SlowTokenLost => scenario!(a_rotation_outlasts_the_token_timeout),
         M::GrantWhenAgreed => vec![Probe::Scenario {
-            name: "a claim that no other node hears",
-            run: sim::sessions::unheard_claim,
+            name: "a release that only a minority hears",
+            run: sim::sessions::unheard_release,
         }],
         M::TokensBeforeStored => vec![Probe::Scenario {
             name: "a reservation that reaches no disk",

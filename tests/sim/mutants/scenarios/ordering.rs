@@ -47,8 +47,9 @@ pub(crate) fn a_token_that_carries_requests_is_not_held() {
     rings.run_for(ms(100));
     rings.end_fault();
     let took = rings.run_until_delivered(ms(5000));
+    // A node repeats its request after an eighth of the time that it has waited.
     assert!(
-        took < ms(5),
+        took < ms(100) / 8 + ms(2),
         "the frame that could not pass before took {took:?}"
     );
     rings.finish();

@@ -147,6 +147,11 @@ fn a_claim_that_no_other_node_has_heard_is_not_granted() {
 }
 
 #[test]
+fn a_release_that_only_a_minority_has_heard_grants_nothing() {
+    sessions::unheard_release();
+}
+
+#[test]
 fn tokens_grow_although_a_reservation_has_reached_no_disk() {
     sessions::lost_reservation();
 }

@@ -179,6 +179,30 @@ pub fn unheard_claim() {
     }
 }
 
+/// Two of five nodes are split off just before one of them releases a lock for which the other waits.
+///
+/// # Panics
+/// If the waiter gets the lock, because the majority knows only the former holder.
+pub fn unheard_release() {
+    let forever = Duration::from_secs(1_000);
+    // The release is sequenced only if the token rests in the minority at that moment.
+    for seed in 0..4 {
+        let mut run = Run::new(seed, Shape::Fixed, 5);
+        let work = Duration::from_millis(2_000 + 45 * seed);
+        run.run_for(Duration::from_secs(8));
+        run.processes.push(Process::new(1, "x", 1_000, work));
+        run.run_until(forever, |run| run.grants() == [1]);
+        run.processes.push(Process::new(0, "x", 8_000, forever));
+        run.run_for(work - Duration::from_millis(20));
+        run.world
+            .cut(NAMES[..2].iter().copied(), NAMES[2..5].iter().copied());
+        run.processes.push(Process::new(2, "x", 8_000, forever));
+        run.run_for(Duration::from_secs(14));
+        assert_eq!(run.check_histories(), Ok(()), "locks");
+        assert_eq!(run.grants(), [1, 0, 1], "locks");
+    }
+}
+
 /// All disks hang while a new ring reserves tokens, and then all nodes lose power.
 ///
 /// # Panics

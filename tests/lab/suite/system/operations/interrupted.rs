@@ -234,12 +234,12 @@ fn a_node_without_quorum_changes_its_file_only_by_force() {
     succeed(&cluster, 3, &["node", "remove", "node2"]);
 }
 
-/// Starts five nodes, runs a command on node 4, and cuts off the `minority` when only node 5 has
-/// the last verdict. Returns the command's exit status and output, too.
+/// Starts five nodes, runs a command on the first of the `minority`, and cuts that off when only it
+/// has the last verdict. Returns the command's exit status and output, too.
 ///
-/// Node 5's packets are delayed, so its verdict is the last one, and the token that makes it safe
-/// reaches the others late. If the machine is too busy to cut within that delay, everything starts
-/// again.
+/// A node gets its own request last, so its verdict is the last one. Node 5's packets are delayed,
+/// so the token that makes it safe reaches the majority late. If the machine is too busy to cut
+/// within that delay, everything starts again.
 fn cut_at_the_decision(
     command: &[&str],
     minority: &[NodeNumber],
@@ -261,7 +261,7 @@ fn cut_at_the_decision(
             DECIDED.iter().any(|line| log.contains(line))
         };
         cluster.network().delay(5, Duration::from_millis(400));
-        let mut tool = cluster.command(4, sandbox::program("corosyncctl"));
+        let mut tool = cluster.command(minority[0], sandbox::program("corosyncctl"));
         let tool = tool
             .args(command)
             .stdout(Stdio::piped())

@@ -51,7 +51,11 @@ pub(crate) fn a_change_that_is_cut_at_its_decision_is_reported_truly_and_settles
             change(on, Change::Token(15)),
             change(other, Change::Tie(Tie::Highest)),
         );
-        tally += &holds(3, &[(0, cut), (0, first), (3000, second)]);
+        // A node gets its own request last. Only a slow disk makes another verdict the last one.
+        tally += &plan_holds(&Plan {
+            disk_max: Duration::from_millis(30),
+            ..Plan::of(3, &[(0, cut), (0, first), (3000, second)])
+        });
     }
     assert!(tally.of("config set", "unknown") > 0, "{tally}");
 }
@@ -269,12 +273,14 @@ fn cuts_at_the_decision() -> impl Iterator<Item = (usize, usize, Step)> {
 /// Fails the test unless all properties hold.
 #[track_caller]
 fn holds(nodes: usize, steps: &[(u64, Step)]) -> Tally {
-    let outcome = administration::run(
-        Seed::of_test("simulator::operations::administration"),
-        &Plan::of(nodes, steps),
-    );
+    plan_holds(&Plan::of(nodes, steps))
+}
+
+#[track_caller]
+fn plan_holds(plan: &Plan) -> Tally {
+    let outcome = administration::run(Seed::of_test("simulator::operations::administration"), plan);
     if let Some(violation) = outcome.violations.first() {
-        panic!("{violation}\n{steps:?}");
+        panic!("{violation}\n{:?}", plan.steps);
     }
     outcome.tally
 }
