@@ -36,6 +36,10 @@ const PART_BYTES: usize = 32 * 1024;
 /// How long a node waits for the next part, in a small ring.
 const PART_MAX: Duration = Duration::from_secs(2);
 
+/// The states count as simultaneous, but the asker takes its own only when the question comes back.
+/// If the ring has stalled in between for this long, `doctor` could report that as a wrong clock.
+const SIMULTANEOUS: Duration = Duration::from_millis(500);
+
 /// Both roles of one node: its own query, and its answers.
 #[derive(Debug)]
 pub(crate) struct Queries {
@@ -67,6 +71,8 @@ struct Query {
     waiting: BTreeMap<NodeId, Vec<Bytes>>,
     result: Answers,
     until: Instant,
+    /// If the question comes back after this time, it is asked once more.
+    repeat_after: Instant,
 }
 
 impl Queries {
@@ -84,6 +90,10 @@ impl Queries {
 
     /// Asks all members. The answers to an earlier query are dropped.
     pub(crate) fn ask(&mut self, now: Instant, question: Question, out: &mut Outbox) {
+        self.start(now, question, now + SIMULTANEOUS, out);
+    }
+
+    fn start(&mut self, now: Instant, question: Question, repeat_after: Instant, out: &mut Outbox) {
         self.number += 1;
         let mut waiting = BTreeMap::new();
         if self.members.len() > 1 {
@@ -100,6 +110,7 @@ impl Queries {
             waiting,
             result: Answers::default(),
             until: now + self.part_max(),
+            repeat_after,
         });
         self.give_up(|_| false, out);
     }
@@ -132,6 +143,10 @@ impl Queries {
                     && sender == self.this
                     && number == self.number
                 {
+                    if now > query.repeat_after {
+                        self.start(now, question, Instant::NEVER, out);
+                        return true;
+                    }
                     query.until = now + part_max;
                 }
                 self.prepare(
