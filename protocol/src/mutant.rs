@@ -318,6 +318,8 @@ mutants! {
     QuorumOvertakesWrites,
     /// pmxcfs loses quorum when the lease expires, although the ring may go on.
     PmxcfsHearsLeaseGap,
+    /// The group of pmxcfs loses its forced quorum as soon as other daemons return.
+    JoinEndsGroupQuorum,
     /// A hung pmxcfs is never disconnected.
     HungPmxcfsStays,
     /// A hung pmxcfs is disconnected although the members that read have no quorum.

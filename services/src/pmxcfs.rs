@@ -7,6 +7,7 @@
 //! | rule | without it |
 //! |---|---|
 //! | It has quorum only while the nodes in its group have. | An outdated pmxcfs writes alone, on the vote of a daemon whose pmxcfs is away. |
+//! | Nodes that join the ring do not take that quorum away. | When their return ends a force, the only pmxcfs with the latest writes leaves, and they go on without it. |
 //! | It reads each write with the quorum that the write had: see [`feed`]. | One member acknowledges a write that the others discard. |
 //! | It is disconnected if it hangs, and the others have quorum without it. | All nodes wait for it, until their watchdogs reset them. |
 //!
@@ -14,7 +15,8 @@
 //! with quorum have a Proxmox host in common.
 //!
 //! A Proxmox host reports in each sync, and whenever it changes, whether its pmxcfs hangs. That is
-//! one byte, 0 or 1. A later release may append fields.
+//! one byte, 0 or 1. In a sync, a second byte of 1 says that it is an incumbent. A later release may
+//! append fields.
 
 mod feed;
 
@@ -58,6 +60,9 @@ pub(crate) struct Pmxcfs {
     hung: BTreeSet<u32>,
     /// The nodes in the group at the last count.
     group: Vec<u32>,
+    /// The nodes of a group that had quorum until the ring grew. Empty once one of them has left the
+    /// group, or the group has enough votes again.
+    incumbents: BTreeSet<u32>,
     /// The result of that count.
     outcome: VoteOutcome,
     /// Whether this node has quorum: see [`Self::follow_lease`].
@@ -76,6 +81,7 @@ impl Pmxcfs {
             hosts: BTreeSet::new(),
             hung: BTreeSet::new(),
             group: Vec::new(),
+            incumbents: BTreeSet::new(),
             outcome: VoteOutcome::TooFew,
             has_lease: false,
             awaited: Vec::new(),
@@ -93,19 +99,25 @@ impl Pmxcfs {
         &self.awaited
     }
 
-    /// Starts a sync. Returns this node's report, if it is a Proxmox host.
-    pub(crate) fn begin_sync(&mut self) -> Option<Bytes> {
+    /// Starts a sync. Returns this node's report, if it is a Proxmox host. `is_intact`: all members
+    /// of the last view have stayed together.
+    pub(crate) fn begin_sync(&mut self, is_intact: bool) -> Option<Bytes> {
         let this = self.node.get();
         self.hosts.retain(|node| *node == this);
         self.hung.retain(|node| *node == this);
-        let hangs = self.hung.contains(&this);
-        self.hosts
-            .contains(&this)
-            .then(|| vec![u8::from(hangs)].into())
+        self.incumbents.clear();
+        let mut report = vec![u8::from(self.hung.contains(&this))];
+        if is_intact && self.has_lease && self.may_have_votes() {
+            report.push(1);
+        }
+        self.hosts.contains(&this).then(|| report.into())
     }
 
     /// Takes a member's report, from a sync or from a message.
     pub(crate) fn handle_report(&mut self, sender: NodeId, report: &[u8]) {
+        if report.get(1) == Some(&1) {
+            self.incumbents.insert(sender.get());
+        }
         // This node's own report may be outdated when it comes back.
         if sender != self.node {
             self.hosts.insert(sender.get());
@@ -128,6 +140,13 @@ impl Pmxcfs {
             return;
         }
         self.outcome = VoteOutcome::of_some(votes, &self.tally(votes, |_| true));
+        if self.outcome == VoteOutcome::TooFew
+            && self.has_incumbents(votes, |node| self.group.contains(&node))
+        {
+            self.outcome = VoteOutcome::Enough;
+        } else {
+            self.incumbents.clear();
+        }
 
         let mut awaited = Vec::new();
         if self.outcome == VoteOutcome::TooFew && votes.verdict().is_quorate() {
@@ -145,6 +164,16 @@ impl Pmxcfs {
             info!("pmxcfs is connected on enough nodes to write to /etc/pve");
         }
         self.awaited = awaited;
+    }
+
+    /// Whether the ring has quorum, and there are incumbents, all of which are chosen.
+    fn has_incumbents(&self, votes: &VoteState, is_chosen: impl Fn(u32) -> bool) -> bool {
+        if mutant!(JoinEndsGroupQuorum) {
+            return false;
+        }
+        !self.incumbents.is_empty()
+            && self.incumbents.iter().copied().all(is_chosen)
+            && votes.verdict().is_quorate()
     }
 
     /// Those of the chosen members that count for pmxcfs.
@@ -168,7 +197,7 @@ impl Pmxcfs {
         };
         let side = self.tally(votes, |node| completion.has_stayed(node));
         if VoteOutcome::of_some(votes, &side) == VoteOutcome::TooFew {
-            return false;
+            return self.has_incumbents(votes, |node| completion.has_stayed(node));
         }
         // With the vote of a quorum device, either half of a merged ring has enough votes. A lease
         // without a gap shows that this half has had that vote all along.

@@ -23,6 +23,7 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::AbsentPmxcfsVotes => scenario!(an_outdated_pmxcfs_is_alone),
         M::QuorumOvertakesWrites => scenario!(pmxcfs_sleeps_through_an_eviction),
         M::PmxcfsHearsLeaseGap => scenario!(the_switch_returns_at_the_last_moment),
+        M::JoinEndsGroupQuorum => scenario!(the_others_return_to_a_forced_node),
         M::HungPmxcfsStays => scenario!(a_disk_hangs_and_another_node_restarts),
         M::NeededPmxcfsDisconnected => scenario!(the_only_witness_hangs),
         M::LastMessagesAtOnce => scenario!(a_ring_ends_before_the_lease),

@@ -17,6 +17,11 @@ fn a_daemon_without_its_pmxcfs_helps_nobody_to_write() {
 }
 
 #[test]
+fn writes_under_force_outlast_the_return_of_the_others() {
+    plans::the_others_return_to_a_forced_node();
+}
+
+#[test]
 fn a_pmxcfs_that_reads_late_acknowledges_no_write_of_a_minority() {
     plans::pmxcfs_sleeps_through_an_eviction();
 }

@@ -38,6 +38,8 @@ pub enum FaultKind {
     Power,
     /// Its disk hangs, and with it the application.
     Disk,
+    /// An administrator forces quorum on it. This is never drawn.
+    Force,
 }
 
 impl FaultKind {
@@ -164,7 +166,10 @@ impl FromStr for TimedFault {
                 return None;
             };
             Some(Self {
-                kind: FaultKind::ALL.into_iter().find(|it| it.name() == kind)?,
+                kind: FaultKind::ALL
+                    .into_iter()
+                    .chain([FaultKind::Force])
+                    .find(|it| it.name() == kind)?,
                 node: node.parse::<usize>().ok()?.checked_sub(1)?,
                 lasts: seconds(lasts)?,
                 start: seconds(start)?,

@@ -46,6 +46,15 @@ pub(crate) fn an_outdated_pmxcfs_is_alone() {
     play(THREE, 1, "crash:2:11.4:0 cut:1:7.3:6.8");
 }
 
+/// Their daemons are back some seconds before their pmxcfs, and that ends the force.
+pub(crate) fn the_others_return_to_a_forced_node() {
+    let away = "kill:2:20:0 kill:3:20:0 restart:2:10:0 restart:3:10.5:0";
+    for seed in [THREE, THREE + 8, THREE + 16] {
+        let gaps = gaps(&Round::with_faults(seed, &format!("{away} force:1:1:1")));
+        assert!(gaps[0] < 9, "gaps: {gaps:?}");
+    }
+}
+
 /// When it wakes, its last write, the loss of quorum and the return all wait for it.
 pub(crate) fn pmxcfs_sleeps_through_an_eviction() {
     play(THREE, 4, "cut:1:9:0 hang:1:12:1");

@@ -175,6 +175,7 @@ impl<'a> Cluster<'a> {
             FaultKind::Crash => world.stop(node, End::Crashed),
             FaultKind::Restart => world.leave_node(node),
             FaultKind::Power => world.power_off(node),
+            FaultKind::Force => world.set_expected(NAMES[node], 1),
             _ => {}
         }
         if matches!(fault.kind, FaultKind::Kill | FaultKind::Power)
