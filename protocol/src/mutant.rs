@@ -320,6 +320,10 @@ mutants! {
     PmxcfsHearsLeaseGap,
     /// The group of pmxcfs loses its forced quorum as soon as other daemons return.
     JoinEndsGroupQuorum,
+    /// pmxcfs gets another node's write before a quorum has it.
+    MinorityStoresWrites,
+    /// A sender gets its safe message back before the others know that it is stable.
+    OwnSafeMessageFirst,
     /// A hung pmxcfs is never disconnected.
     HungPmxcfsStays,
     /// A hung pmxcfs is disconnected although the members that read have no quorum.

@@ -867,10 +867,13 @@ impl SyncedRing {
     }
 }
 
+/// `CPG_TYPE_SAFE`.
+pub(crate) const TYPE_SAFE: u32 = 3;
+
 /// Converts corosync's number: 0 unordered, 1 fifo, 2 agreed, 3 safe. Unordered and fifo messages
 /// are sent as agreed.
 fn guarantee_of(guarantee: u32) -> Guarantee {
-    if guarantee == 3 {
+    if guarantee == TYPE_SAFE {
         Guarantee::Safe
     } else {
         Guarantee::Agreed

@@ -9,6 +9,7 @@
 //! | It has quorum only while the nodes in its group have. | An outdated pmxcfs writes alone, on the vote of a daemon whose pmxcfs is away. |
 //! | Nodes that join the ring do not take that quorum away. | When their return ends a force, the only pmxcfs with the latest writes leaves, and they go on without it. |
 //! | It reads each write with the quorum that the write had: see [`feed`]. | One member acknowledges a write that the others discard. |
+//! | It gets no write that only a minority has. | The database with the most writes wins a merge, so that minority undoes the first writes of the majority. |
 //! | It is disconnected if it hangs, and the others have quorum without it. | All nodes wait for it, until their watchdogs reset them. |
 //!
 //! Invariant: any two groups that can write have a member in common, as far as any two partitions
@@ -26,7 +27,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ipc::message::{ClientId, Event};
+use ipc::message::{ClientId, Event, cpg::Request};
 use protocol::{
     Instant, NodeId, mutant,
     ring::{Class, Guarantee},
@@ -36,7 +37,7 @@ use votes::{Tally, VoteState, lease::QuorumLease};
 
 use self::feed::Feed;
 use crate::{
-    cpg::Cpg,
+    cpg::{Cpg, TYPE_SAFE},
     node::{
         effect::{DisconnectCause, UnreadQuery},
         outbox::{Action, OrderedMessage, Outbox, Topic},
@@ -65,6 +66,8 @@ pub(crate) struct Pmxcfs {
     incumbents: BTreeSet<u32>,
     /// The result of that count.
     outcome: VoteOutcome,
+    /// Whether this node and another one of the group could be cut off together as a minority.
+    has_weak_partner: bool,
     /// Whether this node has quorum: see [`Self::follow_lease`].
     has_lease: bool,
     /// See [`Self::awaited`].
@@ -83,6 +86,7 @@ impl Pmxcfs {
             group: Vec::new(),
             incumbents: BTreeSet::new(),
             outcome: VoteOutcome::TooFew,
+            has_weak_partner: false,
             has_lease: false,
             awaited: Vec::new(),
             feeds: BTreeMap::new(),
@@ -147,6 +151,14 @@ impl Pmxcfs {
         } else {
             self.incumbents.clear();
         }
+        let this = self.node.get();
+        let pair = |other| {
+            votes
+                .tally()
+                .only(move |it| [this, other].contains(&it.node))
+        };
+        let mut others = self.group.iter().filter(|node| **node != this);
+        self.has_weak_partner = others.any(|other| !pair(*other).is_decisive());
 
         let mut awaited = Vec::new();
         if self.outcome == VoteOutcome::TooFew && votes.verdict().is_quorate() {
@@ -245,6 +257,20 @@ impl Pmxcfs {
             feed.set_connections(admission.of_process(pid).collect());
             !feed.connections().is_empty()
         });
+    }
+
+    /// Makes a multicast of pmxcfs a safe one, unless its sender and any receiver have quorum. That
+    /// is so with up to three equal nodes, which saves them a rotation of the token.
+    pub(crate) fn strengthen(&self, client: ClientId, request: &mut Request) {
+        if mutant!(MinorityStoresWrites) {
+            return;
+        }
+        if let Request::Multicast { guarantee, .. } = request
+            && self.has_weak_partner
+            && self.feeds.values().any(|feed| feed.is_for(client))
+        {
+            *guarantee = TYPE_SAFE;
+        }
     }
 
     /// Returns the event, unless it is one of the group for pmxcfs.

@@ -515,11 +515,17 @@ impl Common {
             let Some(slot) = self.installed.queue.get(seq) else {
                 return;
             };
-            if !rules::may_be_delivered(slot.head.guarantee, seq, self.installed.stable) {
+            let Installed {
+                stable,
+                known_stable,
+                ..
+            } = self.installed;
+            let guarantee = slot.head.guarantee;
+            if !rules::may_be_delivered(guarantee, seq, stable) {
                 return;
             }
             let is_own = slot.head.sender == self.me.node;
-            if is_own && !rules::may_return_to_sender(seq, self.installed.stable) {
+            if is_own && !rules::may_return_to_sender(guarantee, seq, stable, known_stable) {
                 return;
             }
             self.deliver(seq);

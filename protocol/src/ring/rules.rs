@@ -90,15 +90,27 @@ pub(super) fn may_be_delivered(guarantee: Guarantee, seq: Seq, stable: Seq) -> b
     guarantee == Guarantee::Agreed || seq <= stable
 }
 
-/// A node delivers its own frame only when it is stable. Clients take that delivery for an
-/// acknowledgement, and a node that is cut off may be the only one that has the frame.
+/// A node delivers its own frame only when all other members can deliver it: an agreed one when it is
+/// stable, and a safe one when they know that. Clients take this delivery for an acknowledgement, and
+/// a node that is cut off may be the only one that has the frame.
 ///
-/// Decision 0031. Broken by: OwnMessageAtOnce.
-pub(super) fn may_return_to_sender(seq: Seq, stable: Seq) -> bool {
+/// Decision 0031. Broken by: OwnMessageAtOnce, OwnSafeMessageFirst.
+pub(super) fn may_return_to_sender(
+    guarantee: Guarantee,
+    seq: Seq,
+    stable: Seq,
+    known_stable: Seq,
+) -> bool {
     if mutant!(OwnMessageAtOnce) {
         return true;
     }
-    seq <= stable
+    if mutant!(OwnSafeMessageFirst) {
+        return seq <= stable;
+    }
+    match guarantee {
+        Guarantee::Agreed => seq <= stable,
+        Guarantee::Safe => seq <= known_stable,
+    }
 }
 
 /// A frame belongs to the ring that its header names, and to no other.

@@ -27,6 +27,8 @@ pub(crate) struct Installed {
     pub(crate) delivered: Seq,
     /// All members hold everything up to here.
     pub(crate) stable: Seq,
+    /// All members know that everything up to here is stable.
+    pub(crate) known_stable: Seq,
     /// Highest sequence number of a safe frame that this node holds.
     pub(crate) safe_max: Seq,
     /// Highest sequence number of a frame that this node has received from another member.
@@ -48,6 +50,7 @@ impl Installed {
             high_seen: Seq(0),
             delivered: Seq(0),
             stable: Seq(0),
+            known_stable: Seq(0),
             safe_max: Seq(0),
             foreign_max: Seq(0),
             obligations: BTreeSet::new(),

@@ -133,6 +133,7 @@ impl Operational {
         token.rtr.retain(|range| range.ring == token.ring);
         let installed = &mut common.installed;
         installed.high_seen = installed.high_seen.max(token.seq);
+        installed.known_stable = self.stable_prev;
         self.learn_stable(common, token.aru);
 
         // Look at the requests before `send` serves and removes them. They show how many of the
@@ -392,6 +393,7 @@ impl Operational {
         let Some(token) = &mut self.held else { return };
         while sequence_next(common, token, 0).is_some() {
             common.installed.stable = common.installed.queue.aru();
+            common.installed.known_stable = common.installed.stable;
             self.seq_prev = token.seq;
             self.aru_prev = token.seq;
             common.deliver_ready();

@@ -22,6 +22,16 @@ fn writes_under_force_outlast_the_return_of_the_others() {
 }
 
 #[test]
+fn a_minority_undoes_no_write_of_the_majority() {
+    plans::a_minority_returns_to_an_idle_majority();
+}
+
+#[test]
+fn a_safe_message_reaches_its_sender_last() {
+    plans::a_safe_message_reaches_its_sender_last();
+}
+
+#[test]
 fn a_pmxcfs_that_reads_late_acknowledges_no_write_of_a_minority() {
     plans::pmxcfs_sleeps_through_an_eviction();
 }
@@ -58,18 +68,18 @@ fn a_second_join_is_refused() {
 
 #[test]
 fn a_voter_without_proxmox_counts_for_the_group() {
-    let mut round = Round::with_faults(plans::THREE, "kill:2:10:0");
+    let mut round = plans::steady(plans::THREE, "kill:2:10:0");
     round.options.proxmox_hosts = 2;
     assert!(plans::gaps(&round)[0] < 2);
 }
 
 #[test]
 fn the_group_is_counted_by_votes_and_with_the_arbiter() {
-    let mut round = Round::with_faults(plans::THREE, "kill:2:10:0 kill:3:10:0");
+    let mut round = plans::steady(plans::THREE, "kill:2:10:0 kill:3:10:0");
     assert!(plans::gaps(&round)[0] >= 10);
     round.options.votes = vec![3, 1, 1];
     assert!(plans::gaps(&round)[0] < 2);
-    assert!(plans::gaps(&Round::with_faults(plans::PAIR, "kill:1:10:0"))[1] < 2);
+    assert!(plans::gaps(&plans::steady(plans::PAIR, "kill:1:10:0"))[1] < 2);
 }
 
 /// `FROM` and `SEEDS` choose the rounds, and `FAULTS` replaces their faults.

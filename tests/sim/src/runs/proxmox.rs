@@ -34,6 +34,18 @@ pub struct Round {
     /// The longest time that pmxcfs needs for one event, and that a writer waits between two writes.
     event_time_max: Duration,
     write_pause_max: Duration,
+    /// Who writes, and when.
+    pub load: Load,
+}
+
+/// How the nodes write.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Load {
+    /// Each node has one writer, which never rests.
+    Steady,
+    /// The node of the first fault has several writers when that fault strikes. Afterwards there is
+    /// only one write until the group is whole again, so a few unacknowledged ones outnumber it.
+    Burst,
 }
 
 /// A round that has kept the promise.
@@ -51,7 +63,7 @@ pub enum Excuse {
     /// Each member of the next group that was sent the write crashed or hung before it had stored it.
     NotStored,
     /// The second fault struck while the write was being delivered, and cost those members their
-    /// quorum before they had stored it. Decision 0031 shows why no rule can prevent that.
+    /// quorum before they had stored it. Decision 0031 has an example.
     QuorumLostFirst,
     /// The two nodes of a pair had quorum in turn.
     PairInTurn,
@@ -96,6 +108,7 @@ impl Round {
             faults: TimedFault::draw(&mut dice, nodes, &timeouts),
             event_time_max: Duration::from_micros(*dice.pick(&[50, 500, 5_000])),
             write_pause_max: Duration::from_millis(*dice.pick(&[120, 400, 1_000])),
+            load: *dice.pick(&[Load::Steady, Load::Steady, Load::Burst]),
         }
     }
 

@@ -1,7 +1,7 @@
 //! A partition cuts a cluster-wide change at its decision. The command says what it knows, and
 //! after the heal the cluster has one ring, one file and one key without a repair.
 
-use std::{fs, process::Stdio, time::Duration};
+use std::{fs, process::Stdio, thread, time::Duration};
 
 use corosync_client::admin::{Client, ClientError, Command, Error, ErrorKind};
 use lab::{Cluster, Ended, Flavour, HANG, NodeNumber, Spec, eventually, sandbox, system_tests};
@@ -235,21 +235,21 @@ fn a_node_without_quorum_changes_its_file_only_by_force() {
 }
 
 /// Starts five nodes, runs a command on the first of the `minority`, and cuts that off when only it
-/// has the last verdict. Returns the command's exit status and output, too.
+/// knows that the last verdict is safe. Returns the command's exit status and output, too.
 ///
 /// A node gets its own request last, so its verdict is the last one. Node 5's packets are delayed,
-/// so the token that makes it safe reaches the majority late. If the machine is too busy to cut
-/// within that delay, everything starts again.
+/// so the token that makes it safe reaches the majority late. If the cut misses that delay,
+/// everything starts again.
 fn cut_at_the_decision(
     command: &[&str],
     minority: &[NodeNumber],
 ) -> (Cluster, (Option<i32>, String)) {
-    const ATTEMPTS: usize = 5;
+    const ROTATION: Duration = Duration::from_millis(400);
     let majority: Vec<NodeNumber> = ALL
         .into_iter()
         .filter(|number| !minority.contains(number))
         .collect();
-    for _ in 0..ATTEMPTS {
+    for rotations in [3, 3, 2, 4, 3, 2, 4, 3] {
         let cluster = start(&Spec {
             flavour: Flavour::Ours,
             nodes: 5,
@@ -260,7 +260,7 @@ fn cut_at_the_decision(
             let log = cluster.node(number).log();
             DECIDED.iter().any(|line| log.contains(line))
         };
-        cluster.network().delay(5, Duration::from_millis(400));
+        cluster.network().delay(5, ROTATION);
         let mut tool = cluster.command(minority[0], sandbox::program("corosyncctl"));
         let tool = tool
             .args(command)
@@ -268,22 +268,37 @@ fn cut_at_the_decision(
             .stderr(Stdio::piped())
             .spawn()
             .expect("run a tool");
+        // A sender decides after all others, or when its ring ends. Nothing shows the moment at which it
+        // alone could, so that is counted in rotations from the members' checks.
+        let is_sender = minority[0] == 5;
+        let has_checked = || {
+            ["corosync.toml.new", "authkey.new"]
+                .iter()
+                .any(|name| cluster.node(4).directory().join(name).exists())
+        };
+        let is_due = || (has_decided(5) || is_sender && has_checked()).then_some(());
         assert!(
-            eventually(2 * HANG, || has_decided(5).then_some(())).is_some(),
+            eventually(2 * HANG, is_due).is_some(),
             "{}",
             cluster.node(5).log()
         );
+        if is_sender {
+            thread::sleep(ROTATION * rotations + ROTATION / 3);
+        }
         cluster.network().cut(minority, &majority);
         let output = tool.wait_with_output().expect("it ends");
         wait_members(&cluster, &majority);
-        if !majority.iter().any(|&number| has_decided(number)) {
+        let is_decided = eventually(5 * ROTATION, || has_decided(5).then_some(())).is_some();
+        if is_decided && !majority.iter().any(|&number| has_decided(number)) {
             let said =
                 String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
             return (cluster, (output.status.code(), said));
         }
-        println!("the cut came too late");
+        println!(
+            "the cut after {rotations} rotations has missed; node 5 has decided: {is_decided}"
+        );
     }
-    panic!("the cut came too late {ATTEMPTS} times");
+    panic!("each cut has missed the decision");
 }
 
 /// Starts a cluster with a quorum provider.

@@ -7,7 +7,11 @@ use ipc::message::{
     cpg::{self, GroupName},
     quorum::{self, TrackFlags},
 };
-use sim::{proxmox::Round, seed, world::World};
+use sim::{
+    proxmox::{Load, Round},
+    seed,
+    world::World,
+};
 
 /// Seeds for these clusters with the timeouts of Proxmox. Each eighth seed has the same cluster.
 pub(crate) const THREE: u64 = 0;
@@ -27,9 +31,16 @@ pub(crate) fn gaps(round: &Round) -> Vec<u64> {
     result.gaps.iter().map(Duration::as_secs).collect()
 }
 
+/// A round in which all nodes keep writing, so that a gap is an outage.
+pub(crate) fn steady(seed: u64, faults: &str) -> Round {
+    let mut round = Round::with_faults(seed, faults);
+    round.load = Load::Steady;
+    round
+}
+
 fn play(cluster: u64, times: u64, faults: &str) {
     for time in 0..times {
-        gaps(&Round::with_faults(cluster + 8 * time, faults));
+        gaps(&steady(cluster + 8 * time, faults));
     }
 }
 
@@ -37,6 +48,43 @@ pub(crate) fn the_writer_is_cut_off() {
     play(THREE, 4, "cut:1:9:0");
     play(FIVE, 1, "split:1:9:0");
     play(PAIR, 2, "cut:2:9:0");
+}
+
+/// Node 5 receives writes of node 4 that the other three never get.
+pub(crate) fn a_minority_returns_to_an_idle_majority() {
+    for time in 0..10 {
+        let mut round = Round::with_faults(FIVE + 8 * time, "split:4:9:0");
+        round.load = Load::Burst;
+        gaps(&round);
+    }
+}
+
+/// If the switch failed in between, the others would get it only after their quorum had ended.
+pub(crate) fn a_safe_message_reaches_its_sender_last() {
+    let (mut world, [_, sender]) = ordinary_client();
+    let receiver = world.open(4, Service::Cpg, 7).expect("it runs");
+    assert_eq!(join(&mut world, receiver), CsError::Ok);
+    let message = vec![0].into();
+    world.request(
+        sender,
+        Request::Cpg(cpg::Request::Multicast {
+            guarantee: 3,
+            message,
+        }),
+    );
+    let has_got_it = |world: &mut World, client| {
+        std::iter::from_fn(|| world.read_event(client))
+            .any(|event| matches!(event, Event::Cpg(cpg::Event::Deliver { .. })))
+    };
+    let end = world.now() + Duration::from_millis(50);
+    while !has_got_it(&mut world, sender) {
+        assert!(world.now() < end, "the message has not come back");
+        world.run_until_news(end);
+    }
+    assert!(
+        has_got_it(&mut world, receiver),
+        "acknowledgement: it is too early"
+    );
 }
 
 /// Node 2 is outdated, and has quorum with node 3, whose pmxcfs is away.
@@ -50,7 +98,7 @@ pub(crate) fn an_outdated_pmxcfs_is_alone() {
 pub(crate) fn the_others_return_to_a_forced_node() {
     let away = "kill:2:20:0 kill:3:20:0 restart:2:10:0 restart:3:10.5:0";
     for seed in [THREE, THREE + 8, THREE + 16] {
-        let gaps = gaps(&Round::with_faults(seed, &format!("{away} force:1:1:1")));
+        let gaps = gaps(&steady(seed, &format!("{away} force:1:1:1")));
         assert!(gaps[0] < 9, "gaps: {gaps:?}");
     }
 }
@@ -69,7 +117,7 @@ pub(crate) fn the_switch_returns_at_the_last_moment() {
         "switch:1:128.9:0.01",
         "switch:1:129.1:0.02",
     ] {
-        let mut round = Round::with_faults(THREE, faults);
+        let mut round = steady(THREE, faults);
         let timing = &mut round.options.timing;
         timing.token_timeout = Duration::from_secs(130);
         timing.peer_timeout = Duration::from_secs(260);
@@ -89,7 +137,7 @@ pub(crate) fn a_disk_hangs_and_another_node_restarts() {
         // Node 3 reads the change, and hangs while the synchronisation waits for node 1.
         (THREE, "hang:1:3:0 kill:2:0.2:0.1 hang:3:40:2.5"),
     ] {
-        let gaps = gaps(&Round::with_faults(seed, faults));
+        let gaps = gaps(&steady(seed, faults));
         assert!(
             gaps[..2].iter().all(|gap| *gap < 22),
             "gaps: {gaps:?} after {faults}"

@@ -5,7 +5,7 @@ use std::time::Duration;
 use protocol::Instant;
 
 use super::{
-    Round,
+    Load, Round,
     ledger::Ledger,
     process::{Process, Surroundings},
 };
@@ -102,6 +102,7 @@ impl<'a> Cluster<'a> {
         }
         let now = self.around.world.now();
         let next_edge = self.edges().filter(|at| *at > now).min();
+        let writers = self.writers(node);
         let host = &mut self.hosts[node];
         if host.read_at <= now && host.process.read(&mut self.around) {
             host.read_at = now
@@ -118,7 +119,7 @@ impl<'a> Cluster<'a> {
             host.process.tick(&mut self.around.world);
         }
         if host.write_at <= now && self.are_writers_on {
-            host.process.write(&mut self.around);
+            host.process.write(writers, &mut self.around);
             // Writes that are in flight when a fault strikes are the ones at risk.
             let pause = self
                 .dice
@@ -126,6 +127,36 @@ impl<'a> Cluster<'a> {
             let burst = next_edge.map_or(Instant::NEVER, |at| at - BURST);
             host.write_at = (now + pause).min(burst.max(now + pause / 100));
         }
+    }
+
+    /// The number of processes that write on a node now.
+    fn writers(&self, node: usize) -> usize {
+        let now = self.around.world.now();
+        let start = Instant::ZERO + START;
+        if self.round.load == Load::Steady || now < start - BURST {
+            return 1;
+        }
+        if now < start + BURST {
+            let is_first = self.round.faults.first().is_some_and(|it| it.node == node);
+            // The token then rests at that node.
+            return usize::from(is_first) * if now < start { 1 } else { 8 };
+        }
+        let replicas = || self.hosts.iter().map(|host| &host.process.replica);
+        if self.edges().all(|at| at <= now)
+            && replicas().all(|it| it.is_synced_with(self.hosts.len()))
+        {
+            return 1;
+        }
+        let last = self.around.ledger.acknowledged.last();
+        let has_written = last.is_some_and(|it| it.group.len() < self.hosts.len());
+        usize::from(
+            !has_written
+                && self.hosts[node].process.replica.is_lowest()
+                && !self.hosts[node]
+                    .process
+                    .replica
+                    .is_synced_with(self.hosts.len()),
+        )
     }
 
     fn update_faults(&mut self) {

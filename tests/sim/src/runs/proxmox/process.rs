@@ -117,17 +117,18 @@ impl Process {
         self.group = Membership::Joining(client);
     }
 
-    /// Begins a write, unless the last one is still pending or it fails at once.
-    pub(super) fn write(&mut self, around: &mut Surroundings) {
-        if let Membership::Joined(client) = self.group
+    /// Each of these `writers` begins a write, unless it still waits for its last one, or fails at once.
+    pub(super) fn write(&mut self, writers: usize, around: &mut Surroundings) {
+        while let Membership::Joined(client) = self.group
             && self.replica.is_quorate
-            && self.replica.pending.is_none()
+            && self.replica.pending.len() < writers
         {
             let write = Write {
                 node: self.node,
-                sent: around.world.now(),
+                // The time tells the writes of a node apart.
+                sent: around.world.now() + Duration::from_nanos(self.replica.pending.len() as u64),
             };
-            self.replica.pending = Some(write);
+            self.replica.pending.insert(write);
             multicast(client, Message::Write(write), around);
         }
     }

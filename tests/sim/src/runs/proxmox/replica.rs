@@ -39,8 +39,8 @@ pub(super) struct Replica {
     node: usize,
     pub(super) database: Database,
     pub(super) is_quorate: bool,
-    /// The write for whose result a process waits.
-    pub(super) pending: Option<Write>,
+    /// The writes for whose results processes wait.
+    pub(super) pending: BTreeSet<Write>,
     /// What it wants to multicast.
     pub(super) outgoing: Vec<Message>,
     mode: Mode,
@@ -67,14 +67,22 @@ impl Replica {
         self.mode == Mode::Failed
     }
 
+    pub(super) fn is_lowest(&self) -> bool {
+        self.members.iter().min() == Some(&self.node)
+    }
+
+    pub(super) fn is_synced_with(&self, members: usize) -> bool {
+        self.mode == Mode::Synced && self.members.len() == members
+    }
+
     pub(super) fn is_quorate_alone(&self) -> bool {
         self.is_quorate && self.mode == Mode::Synced && self.members == [self.node]
     }
 
-    /// Forgets the last membership. A pending write fails.
+    /// Forgets the last membership. Pending writes fail.
     pub(super) fn reset(&mut self) {
         self.mode = Mode::Joining;
-        self.pending = None;
+        self.pending.clear();
         self.queue.clear();
     }
 
@@ -103,7 +111,7 @@ impl Replica {
                 self.outgoing.extend(own.map(Message::Write));
             }
             self.mode = Mode::CollectingStates;
-            if self.members.iter().min() == Some(&self.node) {
+            if self.is_lowest() {
                 self.outgoing.push(Message::Sync(self.epoch));
             }
         }
@@ -178,7 +186,7 @@ impl Replica {
     }
 
     fn store(&mut self, now: Instant, write: Write, ledger: &mut Ledger) {
-        let is_awaited = self.pending.take_if(|it| *it == write).is_some();
+        let is_awaited = self.pending.remove(&write);
         if !self.is_quorate {
             ledger.discarded.insert(self.node, now);
             self.mode = Mode::Failed;
