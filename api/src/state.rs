@@ -129,9 +129,6 @@ pub struct Ring {
     pub token_timeout_ms: u64,
     /// The silence after which a peer is down.
     pub peer_timeout_ms: u64,
-    /// `totem.failure_detection` is `compatible` or `patient`: `peer_timeout` alone decides when a
-    /// node is evicted.
-    pub is_compatible: bool,
     /// For how long no message could be delivered, if that is longer than a second.
     pub stalled_ms: Option<u64>,
     /// When the token last arrived.

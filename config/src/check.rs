@@ -21,7 +21,7 @@ use protocol::{
     Versions,
     arbiter::{ArbiterList, ArbiterSettings},
     crypto::{ClusterKey, Protection},
-    links::{FailureDetection, LinkSettings, PeerSettings},
+    links::{LinkSettings, PeerSettings},
     ring::RingSettings,
 };
 
@@ -29,6 +29,7 @@ use self::interfaces::{Interfaces, link_mode};
 use crate::{
     arbiters::ListedArbiter,
     cmap_entries,
+    detection::FailureDetection,
     diagnostic::{Location, Report, quoted},
     host_lookup::Host,
     keyfile::{KEY_BYTES_MIN, KeyFileError},
@@ -109,6 +110,7 @@ pub(crate) fn check(
         choice: FileChoice::default(),
         text: "".into(),
         executive: ExecutiveConfig {
+            detection: timers.detection,
             ring,
             links,
             quorum: quorum.votes,
@@ -223,9 +225,7 @@ impl Timers {
         let base = totem.integer_for("token", detection);
         let heartbeat = totem.integer("heartbeat");
         let (silence, how) = match detection {
-            // Without `token_coefficient`: the detection of a lost peer does not depend on the size
-            // of the cluster.
-            FailureDetection::Fast => (base.value, "computed from token and heartbeat"),
+            FailureDetection::Fast => (token.value, "computed from token and heartbeat"),
             // corosync counts from the last visit of the token, which may be a hold time before the
             // node fell silent. So only this much is certain there. Here, the time counts from the
             // end of a hold.
@@ -559,7 +559,6 @@ fn links(
         heartbeat: timers.heartbeat,
         peer_timeout: timers.peer_timeout,
         pings: interfaces.pings,
-        detection: timers.detection,
         mode: link_mode(&totem.text("link_mode").value),
         priorities: interfaces.priorities,
         versions: Versions::OURS,
@@ -570,8 +569,7 @@ fn ring(totem: &Found, timers: &Timers, max_messages: u32, links: &LinkSettings)
     RingSettings {
         node: links.node,
         token_timeout: timers.token,
-        stall_timeout: None,
-        lease_max: None,
+        stall_timeout: Duration::ZERO,
         token_retransmit: timers.token_retransmit,
         token_hold: timers.hold,
         join: timers.join,

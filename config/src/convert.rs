@@ -5,9 +5,8 @@
 
 use std::{collections::BTreeMap, fmt, fmt::Write, path::Path};
 
-use protocol::links::FailureDetection;
-
 use crate::{
+    detection::FailureDetection,
     diagnostic::{Diagnostics, Location, Report, quoted},
     keys::{self, Key, Kind, Section, Shape, Support},
     parser::{

@@ -13,6 +13,7 @@ mod check;
 mod cmap_entries;
 pub mod convert;
 mod delta;
+mod detection;
 pub mod diagnostic;
 pub mod durable;
 pub mod edit;
@@ -31,6 +32,7 @@ mod tests;
 pub mod unit;
 
 pub use delta::{Delta, Refusal, common_values, reload};
+pub use detection::FailureDetection;
 pub use diagnostic::{Diagnostic, Diagnostics, Ignored, Location, Severity};
 pub use host_lookup::Host;
 pub use loader::{

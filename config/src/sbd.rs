@@ -3,7 +3,7 @@
 
 use std::{path::Path, time::Duration};
 
-use crate::{parser::file::read_text, settings::Config};
+use crate::{detection::FailureDetection, parser::file::read_text, settings::Config};
 
 /// An sbd that starts with `corosync.service`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -95,7 +95,7 @@ impl Sbd {
         if !self.is_diskless {
             return None;
         }
-        let setting = if links.detection.is_fast() {
+        let setting = if config.executive.detection == FailureDetection::Fast {
             "totem.failure_detection is fast"
         } else if links.peer_timeout <= COMMON_STALL {
             "totem.token or totem.peer_timeout is below its default"

@@ -7,12 +7,12 @@ use protocol::{
     NodeId,
     arbiter::ArbiterList,
     crypto::{ClusterKey, Protection},
-    links::{Addresses, FailureDetection, LinkSettings},
+    links::{Addresses, LinkSettings},
     ring::RingSettings,
 };
 use votes::lease;
 
-use crate::{arbiters::ListedArbiter, diagnostic::Diagnostic};
+use crate::{arbiters::ListedArbiter, detection::FailureDetection, diagnostic::Diagnostic};
 
 /// A complete, valid configuration.
 #[derive(Clone, Debug)]
@@ -69,7 +69,7 @@ impl Config {
     /// One sentence on how long a silent node stays a member. Blocks on the disk.
     pub fn failure_detection(&self) -> String {
         let links = &self.executive.links;
-        let ring = self.executive.ring.for_detection(links);
+        let ring = self.executive.ring.for_links(links);
         let least = links.peer_timeout.min(ring.token_timeout + ring.consensus);
         let mut most = least.max(ring.token_timeout) + ring.token_hold;
         if let Some(quorum) = &self.executive.quorum {
@@ -92,7 +92,7 @@ impl Config {
         } else {
             "a crash or stop"
         };
-        let other = match links.detection {
+        let other = match self.executive.detection {
             FailureDetection::Fast => "\"patient\" rides out faults of several seconds",
             FailureDetection::Patient => "\"fast\" waits only for totem.token, 1 s by default",
             FailureDetection::Compatible => {
@@ -105,7 +105,7 @@ impl Config {
              (totem.failure_detection is \"{}\": {other})",
             least.as_secs_f64(),
             most.as_secs_f64(),
-            links.detection.name()
+            self.executive.detection.name()
         )
     }
 
@@ -163,6 +163,8 @@ impl Config {
 /// What the file decides about a node's state machine. The daemon adds what comes from elsewhere.
 #[derive(Clone, Debug)]
 pub struct ExecutiveConfig {
+    /// Which defaults the timeouts have.
+    pub detection: FailureDetection,
     /// Timeouts and limits of the ring. Only the send queue limits the size of a message here.
     pub ring: RingSettings,
     /// Peers, keys and timeouts of the links.

@@ -10,6 +10,7 @@ pub(crate) fn of(config: &Config) -> ExecutiveSettings {
         links,
         quorum,
         arbiters,
+        detection: _,
     } = config.executive.clone();
     ring.message_bytes_max = services::MESSAGE_BYTES_MAX;
     ExecutiveSettings {

@@ -107,11 +107,7 @@ impl<'a> Timeline<'a> {
 
     /// About how long one of several links has been dead when it is reported as down.
     pub(crate) fn link_timeout(&self) -> Delta {
-        if self.local.ring.is_compatible {
-            self.timeout / 8
-        } else {
-            self.timeout
-        }
+        (self.timeout / 8).max(Delta::seconds(1)).min(self.timeout)
     }
 
     /// The present states, this node's first. None if its daemon has not answered.
@@ -160,11 +156,7 @@ impl<'a> Timeline<'a> {
 
     /// The remedy for interruptions of this length that keep coming back.
     pub(crate) fn longer_timeout(&self, interruption: Delta) -> Option<Remedy> {
-        let key = if self.local.ring.is_compatible {
-            "totem.peer_timeout"
-        } else {
-            "totem.token"
-        };
+        let key = "totem.peer_timeout";
         // Their watchdogs depend on the timeout, so it cannot be raised alone.
         let has_watchdog = self.facts.proxmox.is_some() || self.facts.has_sbd;
         let ms = (interruption * 2).round_up(500).as_millis();

@@ -85,8 +85,8 @@ pub(crate) use rotation::OVERDUE_MIN;
 pub use rotation::TokenVisit;
 pub use session::DownCause;
 pub use settings::{
-    Addresses, FailureDetection, LinkAddress, LinkId, LinkMode, LinkPing, LinkSettings,
-    LinkSettingsError, PeerSettings,
+    Addresses, LinkAddress, LinkId, LinkMode, LinkPing, LinkSettings, LinkSettingsError,
+    PeerSettings,
 };
 pub use stall::Stall;
 pub use stats::{Drops, LinkStats, LinkStatus, LinkTraffic, PeerStatus, Traffic, VersionRefusal};
@@ -867,11 +867,6 @@ impl Links {
     /// The silence after which a peer is down.
     pub const fn peer_timeout(&self) -> std::time::Duration {
         self.local.timeouts.silence
-    }
-
-    /// How long a silent peer is kept.
-    pub const fn detection(&self) -> FailureDetection {
-        self.local.timeouts.detection
     }
 
     /// Whether a peer with a proven session has a connected link that is not in use.

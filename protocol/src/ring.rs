@@ -245,7 +245,6 @@ impl Ring {
         let RingSettings {
             token_timeout,
             stall_timeout,
-            lease_max,
             token_retransmit,
             token_hold,
             join,
@@ -268,7 +267,6 @@ impl Ring {
         self.common.settings = RingSettings {
             token_timeout,
             stall_timeout,
-            lease_max,
             token_retransmit,
             token_hold,
             join,
@@ -281,7 +279,7 @@ impl Ring {
         if self.is_operational() {
             // The member that holds the token uses the new hold time at once. If that is longer
             // than the old token timeout, the timer that is running here would end a healthy ring.
-            let until = self.common.now + self.common.absence_max();
+            let until = self.common.now + self.common.settings.absence_max();
             self.common.timers.postpone(Timer::TokenLoss, until);
         }
     }
@@ -514,23 +512,14 @@ impl Ring {
         self.common.frame_bytes().max(1)
     }
 
-    /// How long the ring waits for its token. This is longer than configured if the ring needs a
-    /// member with poor links.
+    /// How long the ring waits for its token.
     pub fn token_timeout(&self) -> Duration {
         self.common.token_timeout()
     }
 
-    /// The time from which the length of a quorum lease is derived: the token timeout plus the hold
-    /// time, but shorter in a large ring. With `settings`: after a
-    /// [`reconfigure`](Self::reconfigure) with them.
-    pub fn lease_absence_max(&self, settings: Option<&RingSettings>) -> Duration {
-        let settings = settings.unwrap_or(&self.common.settings);
-        settings.lease_timeout() * self.common.timeout_factor + settings.token_hold
-    }
-
-    /// By how much this node postdates its promises in the installed ring.
-    pub fn postdating(&self) -> Duration {
-        self.roll_call.promises.postdating()
+    /// See [`RingSettings::absence_max`]. The length of a quorum lease is derived from it.
+    pub fn absence_max(&self) -> Duration {
+        self.common.settings.absence_max()
     }
 
     /// The last visits of the token in the installed ring, even if that ring has ended. `None` in a
@@ -542,8 +531,8 @@ impl Ring {
     /// The [visits](Self::visits) as they count for quorum leases.
     ///
     /// When one silent member returns, the token moves on to the next silent one. The members on
-    /// its way must not begin the wait for that one's lease again. So with [`Terms::SHARED_WAIT`],
-    /// a visit counts as at most a usual rotation after the one before it. That keeps the bound of
+    /// its way must not begin the wait for that one's lease again. So a visit counts
+    /// as at most a usual rotation after the one before it. That keeps the bound of
     /// [`Visits`], because it holds for the visits of one rotation earlier, too.
     pub fn lease_visits(&self) -> Option<Visits> {
         self.visits().map(|_| self.common.lease_visits())

@@ -152,7 +152,6 @@ impl Bus {
                 members: &members,
                 promised: &BTreeMap::new(),
                 absence_max: Duration::ZERO,
-                postdating: Duration::ZERO,
             };
             node.services
                 .handle_regular(Instant::ZERO, &installed, &mut node.out);

@@ -5,6 +5,7 @@ use std::{array, collections::BTreeMap, time::Duration};
 use protocol::links::{LinkId, LinkMode, LinkPing, LinkSettings};
 
 use crate::{
+    detection::FailureDetection,
     diagnostic::{Location, Report},
     parser::document::Document,
 };
@@ -17,7 +18,7 @@ pub(crate) struct Interfaces {
     /// The priority of each link, by number.
     pub(crate) priorities: [u8; LinkId::COUNT],
     /// When each link is down, by number.
-    pub(crate) pings: [Option<LinkPing>; LinkId::COUNT],
+    pub(crate) pings: [LinkPing; LinkId::COUNT],
     /// The position of each link's section in the file.
     pub(crate) locations: BTreeMap<LinkId, Location>,
 }
@@ -28,12 +29,15 @@ impl Interfaces {
     pub(crate) fn read(document: &Document, token: Duration, report: &mut Report) -> Self {
         let first = document.once("totem").integer("mcastport").value;
         let usual = LinkPing::for_token(token);
-        // With fast detection, the peer timeout is short enough, and costs no further pings.
-        let pings_as_corosync = !document.detection().is_fast();
+        let unset = match document.detection() {
+            // Its peer timeout is short enough, and costs no further pings.
+            FailureDetection::Fast => LinkPing::SLOWEST,
+            FailureDetection::Compatible | FailureDetection::Patient => usual,
+        };
         let mut interfaces = Self {
             ports: array::from_fn(|link| u16::try_from(first + link as u64).unwrap_or(u16::MAX)),
             priorities: [LinkSettings::PRIORITY_DEFAULT; LinkId::COUNT],
-            pings: [pings_as_corosync.then_some(usual); LinkId::COUNT],
+            pings: [unset; LinkId::COUNT],
             locations: BTreeMap::new(),
         };
         for section in document.repeated("totem.interface") {
@@ -67,10 +71,10 @@ impl Interfaces {
             };
             let [interval, timeout] = ["knet_ping_interval", "knet_ping_timeout"].map(given);
             if interval.is_some() || timeout.is_some() {
-                interfaces.pings[index] = Some(LinkPing {
+                interfaces.pings[index] = LinkPing {
                     interval: interval.unwrap_or(usual.interval),
                     timeout: timeout.unwrap_or(usual.timeout),
-                });
+                };
             }
         }
         interfaces

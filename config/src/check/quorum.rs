@@ -8,13 +8,14 @@
 
 use std::{hash::BuildHasher as _, time::Duration};
 
-use protocol::{NodeId, links::FailureDetection};
+use protocol::NodeId;
 use votes::{
     Caution, Contradiction, DeviceOptions, DeviceServer, ListedVotes, Options, TieBreaker,
 };
 
 use crate::{
     arbiters::{self, ListedArbiter},
+    detection::FailureDetection,
     diagnostic::{Location, Report, Severity},
     parser::{document::Document, setting::Found},
     settings::ClusterSettings,

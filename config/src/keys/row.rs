@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use api::SettingValue;
 
-use protocol::links::FailureDetection;
-
 use super::in_use::{Common, ConfigField, Getter, InUse};
-use crate::settings::{Config, ExecutiveConfig};
+use crate::{
+    detection::FailureDetection,
+    settings::{Config, ExecutiveConfig},
+};
 
 /// A section of the file.
 #[derive(Debug)]

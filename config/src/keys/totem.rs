@@ -30,19 +30,19 @@ pub(super) static TOTEM: Section = Section {
         /// How long a silent or paused node stays a member. "patient": for about token plus
         /// consensus, which by default is 8 s with three nodes and 10 s with 64. "compatible": the
         /// same with corosync's defaults for token and token_coefficient, so the time grows by 1.3 s
-        /// for each node. That is the default in a corosync.conf. "fast": for token, by default 1 s,
-        /// and a node with heavy packet loss is evicted within seconds; do not use it with diskless
-        /// sbd. corosync -t prints the resulting time.
+        /// for each node. That is the default in a corosync.conf. "fast": for token, by default 1 s;
+        /// do not use it with diskless sbd. They differ only in the defaults of timeouts.
+        /// corosync -t prints the resulting time.
         choice("failure_detection", &["patient", "compatible", "fast"])
             .or("\"patient\"")
             .ours()
             .reloads()
-            .common(|it| it.links.detection.name().to_value()),
-        /// Token timeout. If the token does not arrive within this time, a node declares the ring
-        /// lost and forms a new one. For each node above two, token_coefficient is added. A longer
-        /// timeout tolerates CPU load, pauses and network latency; a shorter one gives faster
-        /// failover. Unless failure_detection is "fast", the ring is kept for peer_timeout. The
-        /// default is 3000 ms with "compatible", and 1000 ms with "fast".
+            .common(|it| it.detection.name().to_value()),
+        /// Token timeout, from which the other timeouts are computed. A silent node is evicted after
+        /// peer_timeout, which is about twice this, or equal to it with failure_detection "fast".
+        /// For each node above two, token_coefficient is added. A longer timeout tolerates CPU load,
+        /// pauses and network latency; a shorter one gives faster failover. The default is 3000 ms
+        /// with "compatible", and 1000 ms with "fast".
         milliseconds("token", 30, 600_000)
             .or("4000")
             .if_fast("1000")
@@ -52,11 +52,10 @@ pub(super) static TOTEM: Section = Section {
             .common(|it| it.ring.token_timeout.to_value())
             .in_runtime_map(),
         /// This value is added to token for each node above two. With 0, token is the same for all
-        /// cluster sizes. The default is 650 ms with failure_detection "compatible", and 125 ms
-        /// with "fast".
+        /// cluster sizes. The default is 650 ms with failure_detection "compatible".
         milliseconds("token_coefficient", 0, 60_000)
             .or("20")
-            .if_fast("125")
+            .if_fast("20")
             .theirs("650")
             .common_indirectly()
             .reloads()
@@ -229,7 +228,7 @@ pub(super) static TOTEM: Section = Section {
         .reloads()
         .common(|it| it.links.heartbeat.to_value()),
         /// If nothing is received from a node for this long, the node counts as unreachable. With
-        /// failure_detection "fast", the default is token, without token_coefficient. Must be at
+        /// failure_detection "fast", the default is token, including token_coefficient. Must be at
         /// least 3 * heartbeat, so that the loss of two heartbeats has no effect.
         milliseconds("peer_timeout", 30, 600_000)
             .derived(

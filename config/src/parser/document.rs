@@ -6,8 +6,6 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use protocol::links::FailureDetection;
-
 use super::{
     conf_syntax,
     scalar::{Meaning, convert, free_text},
@@ -16,6 +14,7 @@ use super::{
     tree::{Content, Dialect, Item, Scalar, Table},
 };
 use crate::{
+    detection::FailureDetection,
     diagnostic::{Ignored, Location, Report, quoted},
     keys::{self, Fallback, Key, Section, Shape, Support},
 };

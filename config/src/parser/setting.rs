@@ -2,10 +2,9 @@
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
-use protocol::links::FailureDetection;
-
 use super::scalar::{Account, Value};
 use crate::{
+    detection::FailureDetection,
     diagnostic::{Location, Report},
     keys::{Fallback, Key, Kind, Section, Unit},
 };

@@ -642,8 +642,8 @@ fn the_pings_of_a_link_follow_its_keys_or_else_the_token_timeout() {
         .executive
         .links
         .pings
-        .map(|ping| ping.map(|it| [it.interval.as_millis(), it.timeout.as_millis()]));
-    assert_eq!(pings[..2], [Some([2_500, 7_000]), Some([2_500, 5_000])]);
+        .map(|it| [it.interval.as_millis(), it.timeout.as_millis()]);
+    assert_eq!(pings[..2], [[2_500, 7_000], [2_500, 5_000]]);
 }
 
 #[test]

@@ -83,15 +83,11 @@ fn the_token_timeout_grows_with_each_node_above_two() {
         .map(|id| format!("[[nodelist.node]]\nnodeid = {id}\nring0_addr = \"192.0.2.{id}\"\n"))
         .collect();
     let executive = good(&format!("{nodes}[totem]\nfailure_detection = \"fast\"\n")).executive;
-    assert_eq!(
-        executive.links.peer_timeout,
-        Duration::from_millis(1000),
-        "a node is heard or not, however many there are"
-    );
+    assert_eq!(executive.links.peer_timeout, executive.ring.token_timeout);
     let ring = executive.ring;
-    assert_eq!(ring.token_timeout, Duration::from_millis(1000 + 3 * 125));
-    assert_eq!(ring.consensus, Duration::from_millis(1650));
-    assert_eq!(ring.token_retransmit, Duration::from_millis(327));
+    assert_eq!(ring.token_timeout, Duration::from_millis(1000 + 3 * 20));
+    assert_eq!(ring.consensus, Duration::from_millis(1272));
+    assert_eq!(ring.token_retransmit, Duration::from_millis(252));
     let fixed = good(&format!("{nodes}[totem]\ntoken_coefficient = 0\n"))
         .executive
         .ring;

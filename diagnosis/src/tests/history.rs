@@ -261,7 +261,7 @@ fn pauses_of_all_nodes_at_once_point_at_their_host_and_the_timeout_fits_those_th
     );
     let remedy = remedies(&cluster.facts(1));
     assert!(
-        remedy.contains("their host") && remedy.ends_with("totem.token 12000`"),
+        remedy.contains("their host") && remedy.ends_with("totem.peer_timeout 12000`"),
         "{remedy}"
     );
     let mut once = Cluster::new(3);

@@ -79,10 +79,10 @@ fn a_stall_that_the_ring_survives_is_an_incident_with_its_margin() {
         cluster.findings(),
         [(Cause::Stall, Severity::Warning, vec![3])]
     );
-    assert!(!remedies(&cluster.facts(1)).contains("totem.token"));
+    assert!(!remedies(&cluster.facts(1)).contains("totem.peer_timeout"));
     cluster.stall(40.0, 6.0, &[1, 2], &[3]);
     assert!(only_story(&cluster.facts(1))[0].starts_with("delivery stalled 2 times"));
-    assert!(remedies(&cluster.facts(1)).ends_with("totem.token 14000`"));
+    assert!(remedies(&cluster.facts(1)).ends_with("totem.peer_timeout 14000`"));
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn pauses_without_a_gap_get_no_timeout_that_would_not_have_covered_them() {
         let mut cluster = Cluster::new(3);
         cluster.pause(3, 10.0, 5.0);
         cluster.pause(3, second, 5.0);
-        let has_advice = remedies(&cluster.facts(1)).contains("totem.token");
+        let has_advice = remedies(&cluster.facts(1)).contains("totem.peer_timeout");
         assert_eq!(has_advice, is_advised);
     }
 }

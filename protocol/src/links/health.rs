@@ -10,9 +10,7 @@
 
 use std::time::Duration;
 
-use super::{
-    DownCause, FailureDetection, LinkId, LinkPing, LinkSettings, Stall, frame::Challenge, lag::Lag,
-};
+use super::{DownCause, LinkId, LinkPing, LinkSettings, Stall, frame::Challenge, lag::Lag};
 use crate::{pacing::Pacing, rtt::Rtt, time::Instant};
 
 /// What shows that a connected link works.
@@ -226,20 +224,9 @@ impl Health {
     /// When the link counts as disconnected if no further datagram arrives, and why. If several
     /// causes apply at once, silence is reported. Datagrams that this node missed during a pause do
     /// not count against the peer.
-    pub(super) fn expiry(&self, limits: &Timeouts, poor_since: Option<Instant>) -> Expiry {
+    pub(super) fn expiry(&self, limits: &Timeouts) -> Expiry {
         let resumed = limits.resumed;
-        let after = |last: Option<Instant>, limit: Duration| {
-            let Some(last) = last else {
-                return Instant::NEVER;
-            };
-            let lives_on = limits.detection == FailureDetection::Fast
-                && poor_since.is_some_and(|poor| last > poor);
-            last + if lives_on {
-                limit * TIMEOUT_FACTOR_POOR
-            } else {
-                limit
-            }
-        };
+        let after = |last: Option<Instant>, limit| last.map_or(Instant::NEVER, |last| last + limit);
         let heard = after(self.waits.sign, limits.silence).max(resumed + limits.grace);
         let since_pause = |since: Instant| since.max(resumed);
         let echoed = after(self.waits.echo.map(since_pause), limits.echo);
@@ -307,7 +294,7 @@ pub(super) struct Timeouts {
     pub(super) lag: Lag,
     /// Maximum time without any datagram from the peer.
     pub(super) silence: Duration,
-    pings: [Option<LinkPing>; LinkId::COUNT],
+    pings: [LinkPing; LinkId::COUNT],
     /// Maximum time without an echo. It is longer, because an echo needs both directions of the
     /// path.
     echo: Duration,
@@ -318,7 +305,6 @@ pub(super) struct Timeouts {
     pub(super) grace: Duration,
     /// End of the last pause of this node.
     pub(super) resumed: Instant,
-    pub(super) detection: FailureDetection,
     /// `None`: each peer has its own full timeout.
     pub(super) stall: Option<Stall>,
 }
@@ -344,7 +330,6 @@ impl Timeouts {
                 .max(heartbeat * BASE_TIMEOUT_HEARTBEATS)
                 .max(echo + heartbeat * BASE_LATER_HEARTBEATS)
                 + pacing.handshakes(),
-            detection: settings.detection,
             grace: settings.heartbeat * GRACE_HEARTBEATS,
             resumed,
             stall: None,
@@ -356,13 +341,8 @@ impl Timeouts {
         self.lag.delay() > SCHEDULING + self.pacing.slack() * 2
     }
 
-    pub(super) fn ping(&self, link: LinkId) -> Option<LinkPing> {
+    pub(super) fn ping(&self, link: LinkId) -> LinkPing {
         self.pings[usize::from(link.get())]
-    }
-
-    /// How long the links to a peer must have been poor before that counts against the peer.
-    pub(super) fn poor_min(&self) -> Option<Duration> {
-        (!self.detection.is_fast()).then_some(self.silence)
     }
 
     /// Whether an answer that has been missing for this long is late.
@@ -387,11 +367,6 @@ impl Timeouts {
 /// The time before the first ping that counts as silence is at most this fraction of the peer
 /// timeout (1/3). It covers the time until a missing token is noticed.
 const ASKED_SHARE: u32 = 3;
-
-/// Factor by which the timeouts of a poor link are extended, if any datagram arrived since the link
-/// became poor. The ring uses a poor link only if the cluster needs it for quorum; then its session
-/// must last.
-pub(super) const TIMEOUT_FACTOR_POOR: u32 = 4;
 
 /// Answers are expected within this fraction of the peer timeout (1/4). A slower peer would make
 /// one rotation of the token take a large part of the token timeout.

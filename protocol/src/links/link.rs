@@ -9,7 +9,7 @@ use super::{
     bucket::Attempts,
     endpoint::{Endpoint, Fault, Hellos},
     frame::{Challenge, Echo, Kind, LinkFrame},
-    health::{Expiry, Health, TIMEOUT_FACTOR_POOR},
+    health::{Expiry, Health},
     path::{self, PathMtu},
     prober::{Confidence, Pace, Prober},
     quality::QualityEstimator,
@@ -19,6 +19,10 @@ use crate::{
     identity::{BootId, NodeId},
     time::Instant,
 };
+
+/// One of several links may be silent this many times as long if it is lossy, because several pings
+/// in a row are then lost by chance.
+const LOSSY_FACTOR: u32 = 4;
 
 /// A configured link to a peer, connected or not.
 #[derive(Debug)]
@@ -186,7 +190,7 @@ impl Link {
     pub(super) fn expiry(&self, local: &Endpoint, remote: Remote) -> Expiry {
         match &self.health {
             Some(health) if !remote.is_awaited => {
-                let mut expiry = health.expiry(&local.timeouts, self.estimator.poor_since());
+                let mut expiry = health.expiry(&local.timeouts);
                 expiry.at = expiry.at.max(self.settled_at(local));
                 expiry
             }
@@ -205,14 +209,13 @@ impl Link {
     /// Whether this link has failed while another link to the peer works. `witness` is the last
     /// echo over that other link: see [`Health::on_outlived`].
     pub(super) fn on_outlived(&mut self, local: &Endpoint, witness: Option<Challenge>) -> bool {
-        let (Some(ping), Some(health)) = (local.timeouts.ping(self.to.link), &mut self.health)
-        else {
+        let ping = local.timeouts.ping(self.to.link);
+        let Some(health) = &mut self.health else {
             return false;
         };
         let mut limit = ping.unanswered_max().max(local.timeouts.grace);
         if self.estimator.loses_many() {
-            // Several pings in a row are lost by chance there.
-            limit *= TIMEOUT_FACTOR_POOR;
+            limit *= LOSSY_FACTOR;
         }
         let delay = health.answer_timeout() + local.rotation.queue_delay();
         // This runs only at heartbeats. Add half an interval, so that the link goes down at the
@@ -497,7 +500,7 @@ impl Link {
     /// links to the peer are connected. The quality of a peer's only link is reported as that of
     /// the peer.
     pub(super) fn evaluate(&mut self, local: &mut Endpoint, has_others: bool) -> bool {
-        let was_poor = self.estimator.poor_since().is_some();
+        let was_poor = self.estimator.is_on_probation();
         let changed = self.estimator.evaluate(local.now);
         let losses = self.estimator.evaluate_losses(local.now);
         if changed.is_none() && losses.is_none() {

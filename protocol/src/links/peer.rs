@@ -144,9 +144,11 @@ impl Peer {
             if self.has_failed_alone(local, at) {
                 self.disconnect(local, at, DownCause::Silent);
             }
-            let pace = match local.timeouts.ping(self.links[at].id()) {
-                Some(ping) if self.links.len() > 1 => pace.at_least_every(ping.idle_max()),
-                _ => pace,
+            let ping = local.timeouts.ping(self.links[at].id());
+            let pace = if self.links.len() > 1 {
+                pace.at_least_every(ping.idle_max())
+            } else {
+                pace
             };
             let link = &mut self.links[at];
             if link.is_connected() {
@@ -167,11 +169,10 @@ impl Peer {
     /// while another link has worked. Any other time does not count, because the links of a peer
     /// that was silent come back one after the other.
     fn has_failed_alone(&mut self, local: &mut Endpoint, at: usize) -> bool {
-        if local.timeouts.ping(self.links[at].id()).is_none()
-            || !self.links[at]
-                .health
-                .as_ref()
-                .is_some_and(Health::misses_ping)
+        if !self.links[at]
+            .health
+            .as_ref()
+            .is_some_and(Health::misses_ping)
         {
             return false;
         }

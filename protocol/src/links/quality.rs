@@ -81,7 +81,6 @@ pub(super) struct QualityEstimator {
 /// The time after a link was poor, in which it must show that it has recovered.
 #[derive(Clone, Copy, Debug)]
 struct Probation {
-    began: Instant,
     /// Since when there has been no evidence against the link.
     clean_since: Option<Instant>,
 }
@@ -298,10 +297,7 @@ impl QualityEstimator {
         if self.probation.is_none() {
             self.backoff.fail(now, PROBATION_FIRST);
         }
-        self.probation = Some(Probation {
-            began: self.poor_since().unwrap_or(now),
-            clean_since: None,
-        });
+        self.probation = Some(Probation { clean_since: None });
         self.from.recovery = Evidence(0);
         self.to.recovery = Evidence(0);
     }
@@ -397,9 +393,9 @@ impl QualityEstimator {
         self.quality = Quality::Poor;
     }
 
-    /// The time at which the link became poor; `None` if it has been good since.
-    pub(super) fn poor_since(&self) -> Option<Instant> {
-        self.probation.map(|probation| probation.began)
+    /// Whether the link was poor, and has not been good since.
+    pub(super) fn is_on_probation(&self) -> bool {
+        self.probation.is_some()
     }
 
     /// The share of frames from the peer that are lost, in percent.

@@ -241,9 +241,7 @@ impl Selection {
         let poor_for = self
             .all_poor_since
             .map_or(Duration::ZERO, |since| local.now.since(since));
-        if self.quality < Quality::Suspect
-            && local.timeouts.poor_min().is_some_and(|min| poor_for < min)
-        {
+        if self.quality < Quality::Suspect && poor_for < local.timeouts.silence {
             // Short outages and pauses in a row look like a poor link, and corosync would keep the
             // node.
             quality = quality.min(Quality::Doubtful);

@@ -113,35 +113,6 @@ pub enum LinkMode {
     RoundRobin,
 }
 
-/// How soon a member that does not respond is evicted.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub enum FailureDetection {
-    /// After the peer timeout or the token timeout, and after a few seconds of heavy loss or late
-    /// answers.
-    #[default]
-    Fast,
-    /// Never before the peer timeout, which stands for corosync's `token` plus `consensus`.
-    Compatible,
-    /// The same rule. Only the defaults of the timeouts differ: they hardly grow with the cluster.
-    Patient,
-}
-
-impl FailureDetection {
-    /// Whether a member may be evicted before the peer timeout.
-    pub const fn is_fast(self) -> bool {
-        matches!(self, Self::Fast)
-    }
-
-    /// The value in the configuration file.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Fast => "fast",
-            Self::Compatible => "compatible",
-            Self::Patient => "patient",
-        }
-    }
-}
-
 /// A peer, as configured.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct PeerSettings {
@@ -164,6 +135,12 @@ pub struct LinkPing {
 }
 
 impl LinkPing {
+    /// So long that only the peer timeout ends a link.
+    pub const SLOWEST: Self = Self {
+        interval: Duration::from_secs(600),
+        timeout: Duration::from_secs(1_200),
+    };
+
     /// corosync's defaults for this token timeout.
     pub fn for_token(token: Duration) -> Self {
         Self {
@@ -211,10 +188,8 @@ pub struct LinkSettings {
     /// A peer that was silent for this long is reported as down. One second by default. At least
     /// three heartbeats, so that one lost datagram does not count as a dead node.
     pub peer_timeout: Duration,
-    /// When each of several links is down, by number. `None`: after the peer timeout.
-    pub pings: [Option<LinkPing>; LinkId::COUNT],
-    /// Whether anything but proof may evict a peer before the peer timeout.
-    pub detection: FailureDetection,
+    /// When each of several links is down, by number.
+    pub pings: [LinkPing; LinkId::COUNT],
     /// Which links carry the frames.
     pub mode: LinkMode,
     /// The priority of each link, by number, for [`LinkMode::Passive`]. The highest one is
@@ -265,8 +240,7 @@ impl LinkSettings {
             netmtu: Self::NETMTU_DEFAULT,
             heartbeat: Self::HEARTBEAT_DEFAULT,
             peer_timeout: Self::PEER_TIMEOUT_DEFAULT,
-            pings: [None; LinkId::COUNT],
-            detection: FailureDetection::default(),
+            pings: [LinkPing::SLOWEST; LinkId::COUNT],
             mode: LinkMode::default(),
             priorities: [Self::PRIORITY_DEFAULT; LinkId::COUNT],
             versions: Versions::OURS,

@@ -1,4 +1,4 @@
-//! The wait that overlapping failures share, with the timeouts of a `corosync.conf`.
+//! The wait that overlapping failures share.
 //!
 //! corosync asks who is there when its token has been missing for `token`, evicts all that have not
 //! answered after `consensus`, and then asks again. So a stall has *rounds*, and all nodes that fall

@@ -29,13 +29,9 @@ use crate::{
     time::Instant,
     wire::{
         CommitToken, Entries, FlapTable, PART_HEAD_BYTES, Part, REGULAR_HEAD_BYTES, Regular,
-        RegularHead, Seq, Stake, Terms, Token, Way,
+        RegularHead, Seq, Stake, Token, Way,
     },
 };
-
-/// A ring that needs a member with poor links waits this many token timeouts. Then a node that
-/// answers two seconds late, or loses four of five packets, rarely breaks the ring.
-const TIMEOUT_FACTOR_POOR: u32 = 4;
 
 /// Frames are cut from chunks of this size, so that not every frame needs an allocation.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -73,9 +69,6 @@ pub(crate) struct Common {
     pub(crate) ring_seq: RingSeq,
     /// The ring sequence number on this node's disk.
     pub(crate) storage: Storage,
-    /// The installed ring, or the one that is being formed, waits this many token timeouts for its
-    /// token.
-    pub(crate) timeout_factor: u32,
     /// Which nodes reach each other.
     pub(crate) reach: Reach,
     pub(crate) damping: Damping,
@@ -131,7 +124,6 @@ impl Common {
             formed: false,
             ring_seq: seq,
             storage: Storage::new(boot.ring_seq),
-            timeout_factor: 1,
             reach: Reach::new(me, Stake::equal(settings.peers + 1)),
             damping: Damping::default(),
             paths: Paths::new(),
@@ -171,21 +163,9 @@ impl Common {
         next_random(&mut self.random)
     }
 
-    /// A ring of `members` is about to be formed. With fast failure detection, it gets longer
-    /// timeouts if it needs a member with poor links. The other modes wait long enough already, and
-    /// longer leases would only delay a failover.
-    pub(crate) fn choose_timeout_factor(&mut self, members: &[Member]) {
-        let is_fast = self.settings.detection().is_fast();
-        self.timeout_factor = if is_fast && self.reach.rows.has_poor_links(members) {
-            TIMEOUT_FACTOR_POOR
-        } else {
-            1
-        };
-    }
-
     /// How long the installed ring, or the one that is being formed, waits for its token.
     pub(crate) fn token_timeout(&self) -> Duration {
-        self.settings.token_timeout * self.timeout_factor
+        self.settings.token_timeout
     }
 
     /// Choosing the members takes time quadratic in their number, so a large cluster does it once
@@ -209,18 +189,6 @@ impl Common {
             return Duration::ZERO;
         }
         self.settings.pacing().quiet()
-    }
-
-    /// The part of the token timeout that a quorum lease lasts.
-    pub(crate) fn lease_timeout(&self) -> Duration {
-        self.settings.lease_timeout() * self.timeout_factor
-    }
-
-    /// How long the installed ring waits for its token after a visit. An idle token is held at
-    /// another member first, and when it is forwarded, a member may be paused for as long as in a
-    /// busy ring.
-    pub(crate) fn absence_max(&self) -> Duration {
-        self.token_timeout() + self.settings.token_hold
     }
 
     /// Requests that this ring sequence number is put on stable storage, if it is not there yet. It
@@ -283,9 +251,7 @@ impl Common {
                 .iter()
                 .copied()
                 .filter(|tried| !new.contains(tried));
-            let records =
-                self.damping
-                    .next_records(self.now, old, &new, missed, self.settings.detection());
+            let records = self.damping.next_records(self.now, old, &new, missed);
             token.flaps = FlapTable { source, records };
         }
     }
@@ -591,9 +557,6 @@ impl Common {
     /// See [`Ring::lease_visits`](super::Ring::lease_visits).
     pub(crate) fn lease_visits(&self) -> Visits {
         let Visits { previous, last } = self.visits;
-        if self.installed.terms.features & Terms::SHARED_WAIT == 0 {
-            return self.visits;
-        }
         // The first visit to another member has none before it, so it counts in full. It may be as
         // late as the second one here.
         if self.third_last_visit == previous {

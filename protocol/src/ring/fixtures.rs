@@ -16,8 +16,7 @@ pub fn settings(node: u32, peers: usize) -> RingSettings {
     RingSettings {
         node: NodeId::new(node).expect("node ids start at one"),
         token_timeout: Duration::from_millis(1000),
-        stall_timeout: None,
-        lease_max: None,
+        stall_timeout: Duration::ZERO,
         token_retransmit: Duration::from_millis(238),
         token_hold: Duration::from_millis(180),
         join: Duration::from_millis(50),
@@ -139,12 +138,6 @@ pub fn record_flap(ring: &mut Ring, now: Instant, peer: Member) {
         damping, installed, ..
     } = &mut ring.common;
     let members = &installed.members[..];
-    let records = damping.next_records(
-        now,
-        members,
-        members,
-        [peer].into_iter(),
-        crate::links::FailureDetection::Fast,
-    );
+    let records = damping.next_records(now, members, members, [peer].into_iter());
     damping.adopt(now, &records);
 }

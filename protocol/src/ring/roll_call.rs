@@ -66,7 +66,6 @@ impl RollCall {
             .filter(|member| **member != common.me)
             .map(|member| Callee::new(*member, &self.callees))
             .collect();
-        self.promises.begin(common);
         self.end_wait(common);
         self.drain = Some(Drain::default());
         self.on_visit(common);
@@ -181,7 +180,7 @@ impl RollCall {
         {
             drain.on_answer(common, called_at);
         }
-        let start = promises::start_of(called_at, answer.backdated_ms, self.promises.postdating());
+        let start = promises::start_of(called_at, answer.backdated_ms);
         callee.on_answer(called_at, answer.is_promise.then_some(start));
 
         if let Some(pause) = &mut self.pause
@@ -225,9 +224,8 @@ impl RollCall {
 
     /// See [`Ring::stall`](super::Ring::stall).
     pub(super) fn stall(&self, common: &Common) -> Option<Stall> {
-        let first_round = common.settings.stall_timeout?;
-        // A ring that needs a member with poor links is meant to wait longer.
-        if self.callees.is_empty() || self.is_excused(common) || common.timeout_factor > 1 {
+        let first_round = common.settings.stall_timeout;
+        if self.callees.is_empty() || self.is_excused(common) {
             return None;
         }
         // The timeout is `token` plus `consensus`, less corosync's hold time of 0.19 * `token`.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::{
     identity::{BootId, NodeId},
-    links::{FailureDetection, LinkSettings},
+    links::LinkSettings,
     pacing::{Pacing, SMALL_CLUSTER_MAX},
     ring_id::RingSeq,
     wire::Terms,
@@ -32,13 +32,8 @@ pub struct RingSettings {
     /// `token_hold` is added.
     pub token_timeout: Duration,
     /// Members that fall silent within this time after a visit of the token share one wait: see
-    /// [`Stall`](crate::links::Stall). `None`: each has its own.
-    /// [`for_detection`](Self::for_detection) sets it.
-    pub stall_timeout: Option<Duration>,
-    /// The most of the token timeout that a quorum lease may last. The roll call renews a lease
-    /// while the token is away, so it need not grow with the ring as that timeout does.
-    /// [`for_detection`](Self::for_detection) sets it.
-    pub lease_max: Option<Duration>,
+    /// [`Stall`](crate::links::Stall). [`for_links`](Self::for_links) sets it.
+    pub stall_timeout: Duration,
     /// How long a node waits for a sign that the next member has the token, before it retransmits
     /// the token.
     pub token_retransmit: Duration,
@@ -85,24 +80,18 @@ impl RingSettings {
     /// The settings that the ring runs with. corosync gives up its ring after `token`, and waits
     /// for `consensus` while it forms the next one. This ring is kept for the whole time instead,
     /// so that a member that returns costs no membership change and no quorum lease.
-    pub fn for_detection(&self, links: &LinkSettings) -> Self {
+    pub fn for_links(&self, links: &LinkSettings) -> Self {
         let mut ring = self.clone();
         // Several waits are multiples of `join`. In corosync, it only spaces repetitions.
         ring.join = ring.join.min(ring.merge);
-        if !links.detection.is_fast() {
-            ring.token_timeout = ring.token_timeout.max(links.peer_timeout);
-            ring.consensus = ring.consensus.max(links.peer_timeout);
-            // However short `consensus` is, the other members need time to renew their leases.
-            let to_answer = (ring.token_timeout / 3).max(links.heartbeat * ROUND_HEARTBEATS);
-            if links.peer_timeout >= self.token_timeout
-                && let Some(longest) = links.peer_timeout.checked_sub(to_answer)
-            {
-                ring.stall_timeout = Some(longest.min(self.token_timeout));
-            }
-        } else {
-            // One peer timeout to detect a failure, and one to form the next ring.
-            ring.lease_max = Some(links.peer_timeout * 2);
-        }
+        ring.token_timeout = ring.token_timeout.max(links.peer_timeout);
+        ring.consensus = ring.consensus.max(links.peer_timeout);
+        // However short `consensus` is, the other members need time to renew their leases.
+        let to_answer = (ring.token_timeout / 3).max(links.heartbeat * ROUND_HEARTBEATS);
+        ring.stall_timeout = links
+            .peer_timeout
+            .saturating_sub(to_answer)
+            .min(self.token_timeout);
         ring
     }
 
@@ -116,18 +105,10 @@ impl RingSettings {
         self
     }
 
-    /// The part of the token timeout that a quorum lease lasts.
-    pub fn lease_timeout(&self) -> Duration {
-        self.token_timeout
-            .min(self.lease_max.unwrap_or(Duration::MAX))
-    }
-
-    /// The rule that the ring follows. A `peer_timeout` below the token timeout makes it fast.
-    pub(crate) fn detection(&self) -> FailureDetection {
-        match self.stall_timeout {
-            Some(_) => FailureDetection::Patient,
-            None => FailureDetection::Fast,
-        }
+    /// How long a ring waits for its token after a visit. An idle token is held at another member
+    /// first, and when it is forwarded, a member may be paused for as long as in a busy ring.
+    pub fn absence_max(&self) -> Duration {
+        self.token_timeout + self.token_hold
     }
 
     pub(crate) fn pacing(&self) -> Pacing {
@@ -141,9 +122,8 @@ impl RingSettings {
         } else {
             0
         };
-        let shared_wait = self.stall_timeout.map_or(0, |_| Terms::SHARED_WAIT);
         Terms {
-            features: accelerated | shared_wait,
+            features: accelerated,
             window: self.window_size,
         }
     }

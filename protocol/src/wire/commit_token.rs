@@ -101,9 +101,6 @@ impl Terms {
     /// The token is sent before the last frames of a visit (Babay and Amir 2016). Members without
     /// this feature would request these frames again at once.
     pub const ACCELERATED: u32 = 1;
-    /// A late visit of the token does not renew quorum leases: see
-    /// [`Ring::lease_visits`](crate::ring::Ring::lease_visits).
-    pub const SHARED_WAIT: u32 = 2;
 
     /// The terms that both members support.
     #[must_use]

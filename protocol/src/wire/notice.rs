@@ -54,7 +54,7 @@ pub struct Nack {
 ///
 /// Body: the ring's id, the time of the call (8 bytes), flags (1 byte): 1 for an answer, 2 if its
 /// sender waits for the caller, 4 for a promise, 8 for a queue; then the generation (8 bytes)
-/// and `backdated_ms` (4 bytes, signed).
+/// and `backdated_ms` (4 bytes).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[expect(
     clippy::struct_excessive_bools,
@@ -73,9 +73,8 @@ pub struct RollCall {
     pub awaits_caller: bool,
     /// In an answer: the sender respects a quorum lease that the caller counts from `called_at`.
     pub is_promise: bool,
-    /// In a promise: the caller must count from this much earlier, or may count from later if it
-    /// is negative.
-    pub backdated_ms: i32,
+    /// In a promise: the caller must count from this much earlier.
+    pub backdated_ms: u32,
     /// The sender still receives what was queued ahead of the token.
     pub reports_queue: bool,
 }
@@ -122,7 +121,7 @@ impl RollCall {
                 .fold(0, |bits, flag| bits << 1 | u8::from(flag)),
         );
         out.put_u64(self.generation);
-        out.put_i32(self.backdated_ms);
+        out.put_u32(self.backdated_ms);
     }
 
     pub(super) fn decode(body: &[u8]) -> Result<Self, FrameError> {
@@ -136,7 +135,7 @@ impl RollCall {
             ring,
             called_at,
             generation: from.u64()?,
-            backdated_ms: from.u32()?.cast_signed(),
+            backdated_ms: from.u32()?,
             is_answer,
             awaits_caller,
             is_promise,

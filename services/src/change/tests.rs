@@ -50,8 +50,7 @@ fn settings(node_number: u32, nodes: u32, token_ms: u64) -> ExecutiveSettings {
     let ring = RingSettings {
         node: node(node_number),
         token_timeout: ms(token_ms),
-        stall_timeout: None,
-        lease_max: None,
+        stall_timeout: Duration::ZERO,
         token_retransmit: ms(token_ms / 4),
         token_hold: ms(token_ms / 5),
         join: ms(50),

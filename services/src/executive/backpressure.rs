@@ -263,8 +263,7 @@ mod tests {
         Backpressure::new(&RingSettings {
             node: NodeId::new(1).expect("not zero"),
             token_timeout: wait,
-            stall_timeout: None,
-            lease_max: None,
+            stall_timeout: Duration::ZERO,
             token_retransmit: wait,
             token_hold: wait,
             join: wait,

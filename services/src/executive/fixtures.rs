@@ -36,8 +36,7 @@ pub fn settings(node: u32, nodes: u32) -> ExecutiveSettings {
     let ring = RingSettings {
         node: id(node),
         token_timeout: Duration::from_millis(1000),
-        stall_timeout: None,
-        lease_max: None,
+        stall_timeout: Duration::ZERO,
         token_retransmit: Duration::from_millis(238),
         token_hold: Duration::from_millis(180),
         join: Duration::from_millis(50),

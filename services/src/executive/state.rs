@@ -83,7 +83,6 @@ pub(super) fn of(
             waits_for,
             token_timeout_ms: milliseconds(ring.token_timeout()),
             peer_timeout_ms: milliseconds(links.peer_timeout()),
-            is_compatible: !links.detection().is_fast(),
             stalled_ms: None,
             token_ms_ago: ring.stats().token_at.map(|at| milliseconds(now.since(at))),
             token_interval_us: microseconds(ring.stats().token_interval),

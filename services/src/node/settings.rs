@@ -79,7 +79,7 @@ impl ExecutiveSettings {
 
     /// The settings that the ring runs with.
     pub fn ring_in_use(&self) -> RingSettings {
-        self.ring.for_detection(&self.links)
+        self.ring.for_links(&self.links)
     }
 
     /// The addresses of each node, this one included.

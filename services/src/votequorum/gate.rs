@@ -50,11 +50,6 @@ pub(super) struct ViewGate {
     bridge: Option<LeaseBridge>,
     /// `None` unless the answers were counted by the present votes and members.
     roll_call: Option<RollCallCount>,
-    /// How far into the future members date their promises in the roll call of the installed ring.
-    /// Large rings do that to keep a short lease valid on busy machines.
-    postdating: Duration,
-    /// The largest `postdating` of any ring so far.
-    postdating_max: Duration,
     holders: LeaseHolders,
     /// How long the ring waits for its token after a visit.
     absence_max: Duration,
@@ -144,8 +139,6 @@ pub(crate) struct InstalledRing<'a> {
     pub(crate) promised: &'a BTreeMap<NodeId, Instant>,
     /// How long it waits for its token after a visit. The length of the lease follows from this.
     pub(crate) absence_max: Duration,
-    /// See [`Ring::postdating`](protocol::ring::Ring::postdating).
-    pub(crate) postdating: Duration,
 }
 
 /// How often lost nodes are asked whether they still hold a lease.
@@ -160,8 +153,6 @@ impl ViewGate {
             lease: QuorumLease::new(lease::length_for(absence_max, settings)),
             bridge: None,
             roll_call: None,
-            postdating: Duration::ZERO,
-            postdating_max: Duration::ZERO,
             holders: LeaseHolders::default(),
             absence_max,
             respects_leases: settings.lease,
@@ -216,7 +207,7 @@ impl ViewGate {
     /// The next incarnation has to wait that long. The other node uses its own lease length, which
     /// is not ours if the files differ, so the longest of all members counts.
     pub(super) fn promise_length(&self) -> Duration {
-        self.lease.length().max(self.holders.longest_length()) + self.postdating_max
+        self.lease.length().max(self.holders.longest_length())
     }
 
     pub(super) fn holders(&self) -> &LeaseHolders {
@@ -279,13 +270,6 @@ impl ViewGate {
         self.bridge = LeaseBridge::next(self.bridge.take(), now, &self.lease, companions);
         self.configure(votes.node().settings(), ring.absence_max);
         self.roll_call = None;
-        if ring.postdating > self.postdating {
-            // Promises last longer in this ring, and the members have yet to store that. One that
-            // restarted now would wait too briefly, so their promises must not renew the lease yet.
-            self.bridge = None;
-        }
-        self.postdating = ring.postdating;
-        self.postdating_max = self.postdating_max.max(ring.postdating);
         if let GateState::Starting { since } = self.state {
             // This is the first ring since the start. The last incarnation may have renewed other
             // nodes' leases just before it ended, and they may still report quorum in the old view.
@@ -582,8 +566,6 @@ impl ViewGate {
         };
         let outlasts = |time| self.lease.poll_timeout().is_none_or(|end| end > time);
         self.roll_call = match (self.roll_call, node.vote_state()) {
-            // Postdated promises need no recount until their time has come.
-            (Some(count), _) if count.decisive > Some(now) => Some(count),
             (Some(count), _) if is_needed && now < count.next && outlasts(count.next) => {
                 Some(RollCallCount {
                     is_outdated: true,

@@ -62,7 +62,6 @@ struct Host {
     /// Time since the last visit of the token.
     token_age: Duration,
     absence_max: Duration,
-    postdating: Duration,
     out: Outbox,
     sync: VecDeque<OrderedMessage>,
     client: VecDeque<OrderedMessage>,
@@ -149,7 +148,6 @@ impl Cluster {
             services: Services::new(&settings, member, self.boots, absence_max(1)),
             member,
             absence_max: absence_max(1),
-            postdating: Duration::ZERO,
             ring: None,
             up: false,
             alone: false,
@@ -205,7 +203,6 @@ impl Cluster {
                 members: &members,
                 promised: &BTreeMap::new(),
                 absence_max: host.absence_max,
-                postdating: host.postdating,
             };
             host.services.handle_regular(now, &installed, &mut host.out);
             host.ring = Some(ring);

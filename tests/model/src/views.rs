@@ -250,13 +250,13 @@ impl Model for Search {
     type Action = Step;
 
     fn init_states(&self) -> Vec<State> {
-        let with_slow_clock = |slow, postdating| {
+        let with_slow_clock = |slow| {
             let rate = |node| if node == slow { 1_000 } else { 1_015 };
             let mut state = State {
                 left: self.bounds,
                 time: Duration::ZERO,
                 nodes: (0..NODES)
-                    .map(|node| Arc::new(Node::new(node, rate(node), postdating)))
+                    .map(|node| Arc::new(Node::new(node, rate(node))))
                     .collect(),
                 rings: Vec::new(),
             };
@@ -269,11 +269,7 @@ impl Model for Search {
             );
             state
         };
-        (0..NODES)
-            .flat_map(|slow| {
-                [Duration::ZERO, LEASE].map(|postdating| with_slow_clock(slow, postdating))
-            })
-            .collect()
+        (0..NODES).map(with_slow_clock).collect()
     }
 
     fn actions(&self, state: &State, steps: &mut Vec<Step>) {

@@ -183,7 +183,7 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         }
         M::MergeAtOnce => scenario!(many_that_meet_at_once_become_one_ring_by_one_change),
         M::MembersDisplaced => scenario!(nodes_that_return_displace_no_member),
-        M::FlappingNotDamped => scenario!(a_minority_that_comes_and_goes_is_kept_out),
+        M::FlappingNotDamped => scenario!(a_node_that_stalls_the_ring_is_kept_out),
         M::AppliedDespiteRefusal => scenario!(a_full_disk_refuses_a_change_for_all_nodes),
         M::ProposalWithoutQuorum => scenario!(a_partition_without_quorum_changes_nothing),
         M::ObstacleIgnored => scenario!(votes_that_would_end_quorum_are_refused),

@@ -40,7 +40,7 @@ pub(crate) enum Config {
         /// The key with its section, as in corosync.toml(5).
         key: String,
     },
-    /// Set a key on all nodes, and apply it. Example: `corosyncctl config set totem.token 2000`.
+    /// Set a key on all nodes, and apply it. Example: `corosyncctl config set totem.token 8000`.
     Set {
         /// The key with its section, as in corosync.toml(5).
         key: String,

@@ -172,7 +172,7 @@ fn objections_of_sbd(daemon: &Daemon, facts: &Facts) -> Vec<Hazard> {
     );
     // corosync ignores the keys that this is about.
     if facts.original.is_none() {
-        let is_fast = !facts.members.local.ring.is_compatible;
+        let is_fast = config.executive.detection == config::FailureDetection::Fast;
         let remedy = is_fast.then_some(Remedy::DetectPatiently);
         objections.extend(
             sbd.objection_to_detection(&config)

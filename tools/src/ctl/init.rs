@@ -293,7 +293,7 @@ mod tests {
                 ),
                 ("shop", true)
             );
-            assert_eq!(config.executive.links.detection.name(), "patient");
+            assert_eq!(config.executive.detection.name(), "patient");
             assert!(matches!(
                 config.executive.links.protection,
                 protocol::crypto::Protection::Aes256Gcm(_)

@@ -52,25 +52,6 @@ enum QuorumRank {
 }
 
 impl Graph {
-    /// One doubtful link says little, and not which of its ends is at fault. But if all links of a
-    /// node are doubtful, the node is at fault, and its links count as poor. It takes at least two.
-    pub(crate) fn distrust_common_ends(&mut self) {
-        let all = (0..self.links.len()).fold(0, |all, index| all | bit(index));
-        let is_at_fault = |index: &usize| {
-            let linked = row(&self.links, *index) & all;
-            let bad = row(&self.doubtful, *index) | row(&self.poor, *index);
-            linked.count_ones() >= 2 && linked & !bad == 0
-        };
-        let at_fault: Vec<usize> = (0..self.links.len()).filter(is_at_fault).collect();
-        for index in at_fault {
-            let doubtful = row(&self.doubtful, index);
-            self.poor[index] |= doubtful;
-            Marks(doubtful)
-                .indices()
-                .for_each(|other| self.poor[other] |= bit(index));
-        }
-    }
-
     /// The clique that contains `me`, as bits. The best clique of all nodes comes first, then the
     /// best clique of the remaining nodes, and so on.
     pub(crate) fn group_of(&self, me: usize) -> u128 {

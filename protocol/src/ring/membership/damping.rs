@@ -8,8 +8,7 @@
 //!
 //! Exclusion has a price, because a watchdog resets a node that stays without quorum. So a wait
 //! counts from the loss, nothing prolongs it, and it never exceeds [`WAIT_MAX`]. A node whose link
-//! merely fails and returns does not wait, unless the cluster has chosen fast failure detection, in
-//! which each short flap costs two membership changes. A new incarnation never waits.
+//! merely fails and returns does not wait, and neither does a new incarnation.
 //!
 //! The counts belong to the ring. One member of the last ring with quorum writes them into the
 //! commit token, and all members of the new ring adopt them. So a member that has just restarted
@@ -20,7 +19,6 @@ use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
     identity::{Member, NodeId},
-    links::FailureDetection,
     mutant,
     time::Instant,
     wire::{FlapRecord, FlapWait, MEMBERS_MAX},
@@ -84,13 +82,8 @@ impl Damping {
         old: &[Member],
         new: &[Member],
         missed: impl Iterator<Item = Member>,
-        detection: FailureDetection,
     ) -> Vec<FlapRecord> {
-        let penalty = if self.has_stalled {
-            STALL_LOSSES
-        } else {
-            u8::from(detection.is_fast())
-        };
+        let penalty = if self.has_stalled { STALL_LOSSES } else { 0 };
         let mut records = self.records.clone();
         for record in records.values_mut() {
             record.age_ms = millis(duration(record.age_ms) + now.since(self.adopted));
@@ -104,7 +97,8 @@ impl Damping {
         for member in missed {
             let record = records.entry(member.node).or_insert(first_record(member));
             join(record, member);
-            lose(record, penalty);
+            // That attempt has stopped delivery, too, even if only the node itself knows why.
+            lose(record, penalty.max(1));
         }
         for &member in new.iter().filter(|member| !old.contains(member)) {
             records
@@ -304,7 +298,6 @@ mod tests {
     /// Node 1, which watches node 2.
     struct Watcher {
         damping: Damping,
-        detection: FailureDetection,
         ring: Vec<Member>,
     }
 
@@ -312,14 +305,13 @@ mod tests {
         fn new() -> Self {
             Self {
                 damping: Damping::default(),
-                detection: FailureDetection::Fast,
                 ring: vec![member(1)],
             }
         }
 
         fn records(&self, now: u64, new: &[Member], missed: Option<Member>) -> Vec<FlapRecord> {
             self.damping
-                .next_records(at(now), &self.ring, new, missed.into_iter(), self.detection)
+                .next_records(at(now), &self.ring, new, missed.into_iter())
         }
 
         fn install(&mut self, now: u64, with: Option<Member>) {
@@ -328,11 +320,12 @@ mod tests {
             self.ring = new;
         }
 
-        /// Node 2 joins and is lost `times` times, staying for `stays` ms. Returns the time of
+        /// Node 2 joins and stalls the ring `times` times, staying for `stays` ms. Returns the time of
         /// the last loss.
         fn flap(&mut self, times: u64, stays: u64) -> u64 {
             for start in (0..times).map(|round| round * (stays + 1_000)) {
                 self.install(start, Some(member(2)));
+                self.damping.on_stalled(at(start + stays), Vec::new());
                 self.install(start + stays, None);
             }
             (times * (stays + 1_000)).saturating_sub(1_000)
@@ -360,16 +353,8 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_comes_and_goes_waits_longer_each_time() {
-        let waits: Vec<_> = (0..=5).map(|times| wait_after(times, 2_000)).collect();
-        assert_eq!(waits, [ms(0), ms(0), ms(0), ms(600), ms(1_200), ms(2_400)]);
-        assert_eq!(wait_after(100, 2_000), WAIT_MAX);
-    }
-
-    #[test]
     fn a_peer_that_stalls_the_ring_soon_waits_for_the_longest_time() {
         let mut one = Watcher::new();
-        one.detection = FailureDetection::Patient;
         let waits = [1_000, 2_000, 3_000, 4_000].map(|now| {
             one.install(now - 500, Some(member(2)));
             one.damping.on_stalled(at(now), Vec::new());
@@ -390,10 +375,11 @@ mod tests {
     }
 
     #[test]
-    fn a_flapping_link_causes_no_wait_with_patient_detection() {
+    fn a_flapping_link_causes_no_wait() {
         let mut one = Watcher::new();
-        one.detection = FailureDetection::Patient;
         let now = one.flap(100, 2_000);
+        one.install(now, Some(member(2)));
+        one.install(now, None);
         assert_eq!(one.wait(now, member(2)), Duration::ZERO);
     }
 
@@ -406,16 +392,7 @@ mod tests {
 
     #[test]
     fn a_peer_that_stays_for_a_while_is_forgiven() {
-        assert_eq!(wait_after(100, 60_000), Duration::ZERO);
-    }
-
-    #[test]
-    fn a_peer_that_stays_for_long_is_forgiven_all() {
-        let mut one = Watcher::new();
-        let now = one.flap(500, 5);
-        one.install(now, Some(member(2)));
-        one.install(now + 190_000, None);
-        assert_eq!(one.wait(now + 190_000, member(2)), Duration::ZERO);
+        assert_eq!(wait_after(100, 190_000), wait_after(1, 0));
     }
 
     #[test]

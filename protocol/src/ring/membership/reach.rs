@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     identity::{Member, NodeId},
-    links::{FailureDetection, Quality},
+    links::Quality,
     mutant,
     pacing::SMALL_CLUSTER_MAX,
     ring_id::RingSeq,
@@ -36,8 +36,6 @@ pub(crate) struct Reach {
     /// Members of the last installed ring.
     ring: Vec<Member>,
     is_installed: bool,
-    /// As of the last time that this node began to gather.
-    detection: FailureDetection,
     pub(crate) rows: Rows,
     /// The serial of each sender's last join or merge-detect.
     serials: BTreeMap<Member, u32>,
@@ -54,7 +52,6 @@ impl Reach {
             declined: BTreeSet::new(),
             ring: Vec::new(),
             is_installed: false,
-            detection: FailureDetection::Fast,
             rows: Rows::new(me, stake),
             serials: BTreeMap::new(),
             selection: None,
@@ -115,9 +112,8 @@ impl Reach {
     }
 
     /// This node begins to gather: the current state of its links counts until a ring is installed.
-    pub(crate) fn on_gather(&mut self, detection: FailureDetection) {
+    pub(crate) fn on_gather(&mut self) {
         self.is_installed = false;
-        self.detection = detection;
         for (&node, peer) in &mut self.peers {
             let was_member = self.ring.iter().any(|member| member.node == node);
             peer.on_gather(was_member);
@@ -276,7 +272,7 @@ impl Reach {
 
     fn select(&mut self, members: &[Member]) -> &MemberSelection {
         let members = &members[..members.len().min(MEMBERS_MAX)];
-        let select = || MemberSelection::new(&self.rows, self.me, members, self.detection);
+        let select = || MemberSelection::new(&self.rows, self.me, members);
         let selection = match self.selection.take() {
             Some(last) if last.is_for(&self.rows, members) => {
                 debug_assert_eq!(last.members(), select().members());

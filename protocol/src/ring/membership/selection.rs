@@ -7,10 +7,7 @@ use super::{
     clique::Graph,
     rows::{Row, Rows},
 };
-use crate::{
-    identity::Member, links::FailureDetection, mutant, pacing::SMALL_CLUSTER_MAX, ring::rules,
-    wire::Marks,
-};
+use crate::{identity::Member, mutant, pacing::SMALL_CLUSTER_MAX, ring::rules, wire::Marks};
 
 /// The ring that one node should form. It depends only on the rows and the candidates.
 #[derive(Debug)]
@@ -32,12 +29,7 @@ impl MemberSelection {
     /// (`incumbents`). A `poor` link is known to be bad; a `doubtful` one has only shown first signs.
     ///
     /// The cost is cubic in the number of candidates.
-    pub(super) fn new(
-        rows: &Rows,
-        me: Member,
-        candidates: &[Member],
-        detection: FailureDetection,
-    ) -> Self {
+    pub(super) fn new(rows: &Rows, me: Member, candidates: &[Member]) -> Self {
         let incumbents = incumbents(rows, candidates);
         // Flap damping keeps a node out for a while. A member reports that only for peers that it
         // reaches, and its links to a flapping node come and go. So one member's report is enough.
@@ -54,12 +46,6 @@ impl MemberSelection {
         };
         if mutant!(MembersDisplaced) {
             graph.incumbents = 0;
-        }
-        // With fast detection, a node whose links are all doubtful is taken to be the faulty one.
-        // All links of a member that has just returned from an outage are doubtful. With patient
-        // timeouts it stays, and they only decide against it if one of two members has to go.
-        if detection.is_fast() {
-            graph.distrust_common_ends();
         }
         let me = candidates.binary_search(&me).unwrap_or_default();
         let mut group = graph.group_of(me);

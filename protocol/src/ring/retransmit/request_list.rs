@@ -197,12 +197,11 @@ pub(crate) fn request(common: &mut Common, token: &mut Token, lacking: &[Seq]) {
     }
     let own = token.missing.take_if(|missing| missing.node == me);
     let Some(&seq) = lacking.first() else { return };
-    let is_lossy = common.timeout_factor > 1
-        || common
-            .installed
-            .members
-            .iter()
-            .any(|member| common.reach.is_doubtful(member.node));
+    let is_lossy = common
+        .installed
+        .members
+        .iter()
+        .any(|member| common.reach.is_doubtful(member.node));
     let is_pending = is_asked(&token.rtr, ring, seq);
     let (action, wait) = common
         .progress

@@ -38,7 +38,7 @@ impl AnnouncedPause {
     /// shorter absence than the timeout may have another reason, and the pause may be yet to come.
     pub(super) fn ends_with_visit(&self, common: &Common) -> bool {
         self.awaited.node != common.me.node
-            && common.now.since(common.visits.last) > common.absence_max()
+            && common.now.since(common.visits.last) > common.settings.absence_max()
     }
 
     /// `from` has answered the call of that time, and waits for this node.

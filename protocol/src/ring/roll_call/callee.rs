@@ -57,8 +57,7 @@ impl Callee {
         }
         let RollCallPromise { called_at, since } = self.promise;
         let interval = schedule::call_interval(common);
-        // A postdated promise is renewed when a quarter of its extra time has passed.
-        let is_old = called_at + since.since(called_at) / 4 <= common.now - interval;
+        let is_old = called_at <= common.now - interval;
         // When a round of a stall begins, a much longer promise is available at once.
         is_old || since + interval <= available
     }
@@ -83,10 +82,8 @@ impl Callee {
     pub(super) fn is_silent(&self, now: Instant, common: &Common) -> bool {
         // After an earlier silence, the next call to it may still be held back.
         let was_called = self.called >= common.visits.last;
-        // A member with a postdated promise is called only rarely, so its last answer may be old.
-        let is_postdated = self.promise.since > now;
         let recently = common.visits.last.max(now - schedule::away_after(common));
-        was_called && !is_postdated && self.answered <= recently
+        was_called && self.answered <= recently
     }
 
     /// Whether it has answered neither the last call, nor any since `first`.

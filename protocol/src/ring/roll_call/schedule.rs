@@ -6,25 +6,25 @@ use crate::ring::common::Common;
 
 /// The time from a visit of the token to the first call.
 pub(super) fn first_call(common: &Common) -> Duration {
-    let lease = common.lease_timeout();
-    let mut wait = call_interval(common).min(WARN_AFTER);
     // A large ring under load needs a while for each rotation, and calls between all pairs would
-    // slow it further. So it waits that long, unless its lease is too short for that.
-    if lease == common.token_timeout() {
-        wait = wait.max(common.settings.pacing().busy_rotation(lease));
-    }
+    // slow it further.
+    let rotation = common
+        .settings
+        .pacing()
+        .busy_rotation(common.token_timeout());
+    let wait = call_interval(common).min(WARN_AFTER).max(rotation);
     // An idle token rests at one member for this time, and is not overdue meanwhile.
     common.settings.token_hold + wait
 }
 
 /// A member is called again when its last promise is this old.
 pub(super) fn call_interval(common: &Common) -> Duration {
-    common.lease_timeout() / CALLS_PER_LEASE
+    common.token_timeout() / CALLS_PER_LEASE
 }
 
 /// The time between two rounds of calls. The lease must outlast one round that is lost.
 pub(super) fn round_interval(common: &Common) -> Duration {
-    let lease = common.lease_timeout();
+    let lease = common.token_timeout();
     let paced = common.settings.pacing().urgent().min(lease / 4);
     ROUND_INTERVAL_MAX.min(lease / ROUNDS_PER_LEASE).max(paced)
 }

@@ -41,7 +41,6 @@ impl Commit {
     pub(crate) fn new(common: &mut Common, token: CommitToken) -> Self {
         common.timers.clear();
         let members: Vec<_> = token.members().collect();
-        common.choose_timeout_factor(&members);
         common.arm_after(Timer::TokenLoss, common.token_timeout());
         common.ring_seq = common.ring_seq.max(token.ring.seq);
         common.store(token.ring.seq);

@@ -102,7 +102,7 @@ impl Gather {
     /// `without` has ended.
     pub(crate) fn new(common: &mut Common, cause: GatherCause, without: Option<Member>) -> Self {
         common.timers.clear();
-        common.reach.on_gather(common.settings.detection());
+        common.reach.on_gather();
         let peers: Vec<_> = common.reach.peers().collect();
         let mut gather = Self {
             began: common.now,

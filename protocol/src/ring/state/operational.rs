@@ -123,7 +123,7 @@ impl Operational {
     /// Handles a visit of the token. The token is new, and every frame that arrived before it has
     /// been handled.
     pub(crate) fn visit(&mut self, common: &mut Common, mut token: Token) {
-        common.arm_after(Timer::TokenLoss, common.absence_max());
+        common.arm_after(Timer::TokenLoss, common.settings.absence_max());
         // A node whose memory was rolled back may still hold an older token. It must not sequence
         // frames with that one later, because their numbers are in use.
         self.held = None;

@@ -425,10 +425,9 @@ fn a_node_that_restarts_waits_for_the_leases_of_a_ring_that_needed_a_poor_link()
 }
 
 #[test]
-fn a_node_that_restarts_waits_for_a_postdated_promise_to_a_member_with_a_longer_lease() {
+fn a_node_that_restarts_waits_for_a_promise_to_a_member_with_a_longer_lease() {
     let mut cluster = Cluster::of(options(3));
     cluster.host(1).absence_max = absence_max(4);
-    cluster.host(2).postdating = TOKEN * 10;
     cluster.form(&[1, 2, 3]);
     cluster.settle();
 
@@ -437,7 +436,7 @@ fn a_node_that_restarts_waits_for_a_postdated_promise_to_a_member_with_a_longer_
     cluster.lose(&[1]);
     cluster.form(&[2, 3]);
     cluster.settle();
-    cluster.pass(TOKEN * 18);
+    cluster.pass(TOKEN * 8);
     assert!(!cluster.quorate(2) && !cluster.quorate(3));
     cluster.pass(TOKEN);
     assert!(cluster.quorate(2) && cluster.quorate(3));

@@ -484,7 +484,7 @@ pub(super) fn make_up(known: &Known, input: &mut Input<'_>) -> Vec<u8> {
                 is_answer,
                 awaits_caller,
                 is_promise: is_answer,
-                backdated_ms: i32::from(flags & 0xf0) << 24,
+                backdated_ms: u32::from(flags & 0xf0) << 24,
                 reports_queue: flags & 8 != 0,
             })
         }

@@ -36,7 +36,6 @@ pub(super) struct Node {
     roll_call: Option<Instant>,
     /// The member that has given it.
     promiser: Option<Member>,
-    postdating: Duration,
     promised: BTreeMap<NodeId, Instant>,
     lease: QuorumLease,
     bridge: Option<LeaseBridge>,
@@ -94,18 +93,17 @@ impl Ring {
 }
 
 impl Node {
-    pub(super) fn new(index: usize, rate: u32, postdating: Duration) -> Self {
+    pub(super) fn new(index: usize, rate: u32) -> Self {
         Self::start(
             Member {
                 node: id(index),
                 boot: BootId(1),
             },
             rate,
-            postdating,
         )
     }
 
-    fn start(this: Member, rate: u32, postdating: Duration) -> Self {
+    fn start(this: Member, rate: u32) -> Self {
         Self {
             this,
             ring: None,
@@ -117,7 +115,6 @@ impl Node {
             last_visit: Instant::ZERO,
             roll_call: None,
             promiser: None,
-            postdating,
             promised: BTreeMap::new(),
             lease: QuorumLease::new(LEASE),
             bridge: None,
@@ -129,14 +126,12 @@ impl Node {
     /// node counts from a later one: its own start, or the boot of its machine.
     pub(super) fn restarted(&self, time: Duration, is_orderly: bool) -> Self {
         let boot = BootId(self.this.boot.0 + 1);
-        let mut next = Self::start(Member { boot, ..self.this }, self.rate, self.postdating);
+        let mut next = Self::start(Member { boot, ..self.this }, self.rate);
         let others = (0..NODES).map(id).filter(|node| *node != self.this.node);
         let stored = self.holders.remaining(self.clock(time));
         let others = others.filter(|node| !is_orderly || stored.contains(&node.get()));
-        next.holders.assume(
-            others,
-            self.clock(time) + lease::with_margin(LEASE + self.postdating),
-        );
+        next.holders
+            .assume(others, self.clock(time) + lease::with_margin(LEASE));
         next
     }
 
@@ -184,13 +179,12 @@ impl Node {
     }
 
     pub(super) fn promise(&mut self, time: Duration, caller: NodeId) {
-        self.promised
-            .insert(caller, self.clock(time) + self.postdating);
+        self.promised.insert(caller, self.clock(time));
     }
 
     pub(super) fn hear_promise(&mut self, time: Duration, by: Member) {
         self.promiser = Some(by);
-        self.roll_call = Some(self.clock(time) + self.postdating * 64 / 65);
+        self.roll_call = Some(self.clock(time));
         self.watch(time);
     }
 

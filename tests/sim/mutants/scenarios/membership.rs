@@ -163,6 +163,7 @@ pub(crate) fn what_came_during_a_pause_is_read_before_the_clock() {
     let mut settings = sim::world::settings(&world.options, &identities, 1);
     // It does not know how long the token is held at other nodes.
     (settings.ring.token_timeout, settings.ring.token_hold) = (ms(400), ms(10));
+    settings.links.peer_timeout = ms(400);
     world.start_with(1, |boot, now| services::Executive::new(settings, boot, now));
     world.start(2);
     world.run_until_operational();
@@ -170,7 +171,7 @@ pub(crate) fn what_came_during_a_pause_is_read_before_the_clock() {
     world.sends("a", 1, 100, Guarantee::Agreed);
     world.run_for(ms(1000));
     let before = world.rings();
-    // The token of an idle ring arrives about three times a second. Each pause starts at another
+    // The token of an idle ring arrives about five times a second. Each pause starts at another
     // moment between two visits.
     for _ in 0..10 {
         world.pause("b", ms(320));

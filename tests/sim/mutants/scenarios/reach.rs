@@ -101,22 +101,18 @@ pub(crate) fn nodes_that_return_displace_no_member() {
 }
 
 /// A minority is cut off and returns repeatedly.
-pub(crate) fn a_minority_that_comes_and_goes_is_kept_out() {
+pub(crate) fn a_node_that_stalls_the_ring_is_kept_out() {
     let names = ["a", "b", "c", "d", "e"];
     let mut world = World::new(seed!(), names);
     world.run_until_operational();
     world.run_for(ms(2000));
     let before = world.rings_told();
-    let away = Duration::from_secs(3);
-    for _ in 0..20 {
-        world.cut(["a", "b"], ["c", "d", "e"]);
-        world.run_for(away);
-        world.heal();
-        world.run_for(away);
-    }
-    let made = world.most_rings_since(&before, names);
-    // Eight tries while the wait grows, and then one every 20 s. Without damping there are 40 rings.
-    assert!(made <= 2 * (8 + 4), "{made} rings");
+    world.lose_tokens_to(0);
+    world.run_for(Duration::from_secs(60));
+    let made = world.most_rings_since(&before, names[1..].iter().copied());
+    // Two tries while the wait grows, and then one every 20 s.
+    assert!(made <= 2 + 3, "{made} rings");
+    world.heal();
     world.run_until_rings(&[&names], Duration::from_secs(30));
     world.finish();
 }

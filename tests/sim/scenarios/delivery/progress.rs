@@ -391,6 +391,8 @@ fn a_ring_forms_without_the_end_that_loses_all_tokens_of_a_kind() {
                     let (mut world, mut healthy) = forms_without_frames(case, paths, kind);
                     let (faulty, before) = (healthy.remove(faulty), world.rings_told());
                     let (start, bound) = (world.now(), failure_timeout(&world) * 2);
+                    // A node waits this long for missing links, whatever the timeout is.
+                    let bound = bound + world.options.timing.listen;
                     world.run_until_rings(&[&healthy, &[faulty]], bound);
                     assert_eq!(world.most_rings_since(&before, healthy.iter().copied()), 1);
                     delivers_by(&mut world, &healthy, start + bound);

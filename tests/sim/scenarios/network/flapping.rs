@@ -45,16 +45,13 @@ fn a_link_that_is_away_for_less_than_the_token_timeout_makes_no_rings() {
 }
 
 #[test]
-fn a_link_that_flaps_a_hundred_times_makes_few_rings() {
-    // Only a ring with quorum damps nodes.
+fn each_long_flap_costs_one_split_and_one_merge() {
     Matrix::new(seed!())
         .nodes([3, 5, 9])
         .losses([0, 10])
         .play(|case| {
             let away = case.timing().token_timeout * 2;
-            let made = flap(case, 100, away, away);
-            // Once the wait has grown to 20 s, the nodes get one more try after each wait.
-            let tries = 8 + (away * 200).as_secs() as usize / 20;
-            assert!(made <= 2 * tries, "{made} rings");
+            let made = flap(case, 20, away, away);
+            assert!(made <= 2 * 20, "{made} rings");
         });
 }

@@ -25,12 +25,13 @@ fn cluster(seed: Seed) -> World {
     world
 }
 
-/// Cuts off node a this many times. It is connected again at the end, but not yet admitted.
+/// Node a stalls the ring this many times. It is repaired again at the end, but not yet admitted.
 fn flap(world: &mut World, times: u32) {
     for _ in 0..times {
         world.run_until_rings(&[&NAMES], secs(40));
-        world.cut(["a"], NAMES[1..].iter().copied());
-        world.run_for(secs(2));
+        world.lose_tokens_to(0);
+        world.run_until_rings(&[&NAMES[1..]], secs(5));
+        world.run_for(secs(1));
         world.heal();
     }
 }
@@ -113,7 +114,7 @@ fn a_crash_while_only_some_members_have_installed_the_ring_splits_no_members() {
 fn a_damped_node_does_not_displace_a_member_after_others_have_restarted() {
     for (is_killed, is_orderly) in [(true, false), (true, true), (false, false), (false, true)] {
         let mut world = cluster(seed!());
-        flap(&mut world, 6);
+        flap(&mut world, 3);
         for name in ["b", "c"] {
             restart(&mut world, name);
             world.run_for(Duration::from_millis(500));
@@ -159,7 +160,7 @@ fn two_nodes_that_do_not_reach_a_member_do_not_displace_it() {
 #[test]
 fn a_damped_node_is_admitted_at_once_when_quorum_needs_it() {
     let mut world = cluster(seed!());
-    flap(&mut world, 8);
+    flap(&mut world, 3);
     world.run_for(secs(1));
     assert_eq!(world.members_at("b"), NAMES[1..]);
     world.leave("d");
@@ -171,7 +172,7 @@ fn a_damped_node_is_admitted_at_once_when_quorum_needs_it() {
 #[test]
 fn all_nodes_know_the_same_wait_after_a_rolling_restart_and_a_command_ends_it() {
     let mut world = cluster(seed!());
-    flap(&mut world, 9);
+    flap(&mut world, 3);
     world.run_for(secs(10));
     let lost = world.now() - secs(11);
     for name in &NAMES[1..] {
@@ -209,7 +210,7 @@ fn all_nodes_know_the_same_wait_after_a_rolling_restart_and_a_command_ends_it() 
 fn a_node_that_was_damped_does_not_damp_the_others_once_it_is_a_member() {
     // From where node a stands, it was the others that came and went.
     let mut world = cluster(seed!());
-    flap(&mut world, 7);
+    flap(&mut world, 3);
     world.run_until_rings(&[&NAMES], secs(40));
     world.cut(["c"], ["a", "b", "d", "e"]);
     world.run_for(secs(2));
@@ -222,8 +223,8 @@ fn a_node_that_was_damped_does_not_damp_the_others_once_it_is_a_member() {
 fn a_node_that_has_flapped_returns_at_once_after_a_restart() {
     for (is_member, is_orderly) in [(true, true), (true, false), (false, true), (false, false)] {
         let mut world = cluster(seed!());
-        flap(&mut world, 7);
-        world.run_for(secs(if is_member { 12 } else { 1 }));
+        flap(&mut world, 3);
+        world.run_for(secs(if is_member { 21 } else { 1 }));
         assert_eq!(world.members_at("b").contains(&"a"), is_member);
         if is_orderly {
             restart(&mut world, "a");

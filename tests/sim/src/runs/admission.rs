@@ -2,7 +2,7 @@
 //! that are undisturbed are together in the next ring**. So no node that flaps, restarts or waits
 //! for admission takes a member's place.
 //!
-//! In each run one or two nodes flap until the ring damps them. Meanwhile and afterwards, nodes are
+//! In each run one or two nodes flap, and one stalls the ring until it is damped. Meanwhile and afterwards, nodes are
 //! cut off, killed, stopped and started, some of them without a link to one member. No client
 //! sends, so that thousands of runs are cheap.
 //!
@@ -101,19 +101,21 @@ impl Run {
         }
         self.await_ring()?;
         let timeout = self.timeout();
-        for flaps_left in (0..*self.dice.pick(&[3, 3, 4, 4, 5])).rev() {
+        for _ in 0..2 {
             flapping.iter().for_each(|&node| self.cut_off(node));
             self.wait(timeout..timeout * 3 / 2)?;
-            // A daemon that restarts has not seen the earlier flaps.
             if self.dice.chance(400) {
                 let node = self.dice.index(count);
                 self.restart(node)?;
             }
             flapping.iter().for_each(|&node| self.reconnect(node));
-            if flaps_left > 0 {
-                self.await_ring()?;
-            }
+            self.await_ring()?;
         }
+        self.nodes[flapping[0]].disturbed_until = Instant::NEVER;
+        self.wait(timeout / 2..timeout)?;
+        self.world.lose_tokens_to(flapping[0]);
+        self.wait(timeout * 4..timeout * 5)?;
+        self.reconnect(flapping[0]);
         for _ in 0..6 {
             self.disturb()?;
             self.wait(Duration::ZERO..timeout * 3 / 4)?;

@@ -2,9 +2,8 @@
 //!
 //! The invariant *one quorate side* is checked after every turn. At the end, all faults stop and
 //! the nodes are split once more: exactly the preferred half must then go on, without a gap.
-//! If only some members have formed the ring with the timeouts for a poor link, either half may win.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use ipc::message::{Request, cfg};
 
@@ -184,20 +183,6 @@ pub fn run(seed: Seed) {
     world.run_for(Duration::from_secs(11));
     let (left, right) = NAMES[..nodes].split_at(nodes.div_ceil(2));
     world.cut(left.iter().copied(), right.iter().copied());
-    if has_one_token_timeout(&world) {
-        fail_over(&mut world, left);
-    } else {
-        world.run_for(Duration::from_secs(20));
-        let has_quorum = |node| world.quorate_in(node).is_some();
-        assert!((0..nodes).any(has_quorum), "failover: no side has quorum");
-    }
+    fail_over(&mut world, left);
     world.check_invariants();
-}
-
-fn has_one_token_timeout(world: &World) -> bool {
-    let executives = world.nodes().iter().flat_map(|node| &node.executive);
-    let timeouts: BTreeSet<_> = executives
-        .map(|it| it.inspect().ring().token_timeout())
-        .collect();
-    timeouts.len() == 1
 }

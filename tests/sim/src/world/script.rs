@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use api::Command;
 use ipc::message::{ClientId, Request, votequorum};
-use protocol::{Instant, ring::Guarantee};
+use protocol::{Instant, ring::Guarantee, wire::FrameKind};
 
 use super::{Options, Release, Seed, World};
 use crate::{
@@ -13,6 +13,7 @@ use crate::{
     network::Quality,
     node::ClientInput,
     rng::Rng,
+    selective::SelectiveLoss,
     workload::{Sizes, Workload},
 };
 
@@ -53,6 +54,18 @@ impl World {
     pub fn cut_one_way(&mut self, from: &str, to: &str) {
         let (from, to) = (self.index(from), self.index(to));
         self.cut_path(from, to);
+    }
+
+    /// Loses all tokens on their way to a node, although its links work. That stalls the ring, until
+    /// the node is excluded and damped.
+    pub fn lose_tokens_to(&mut self, node: usize) {
+        let quality = Quality {
+            selective: Some(SelectiveLoss::Kind(FrameKind::Token)),
+            ..self.options.quality
+        };
+        for from in 0..self.nodes.len() {
+            self.network().set_path(from, node, quality);
+        }
     }
 
     /// Restores all paths to the quality in the options.

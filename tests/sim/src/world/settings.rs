@@ -155,8 +155,7 @@ pub fn settings(options: &Options, nodes: &[&Identity], index: usize) -> Executi
     let ring = RingSettings {
         node: own.id,
         token_timeout: timing.token_timeout,
-        stall_timeout: None,
-        lease_max: None,
+        stall_timeout: Duration::ZERO,
         token_retransmit: timing.token_retransmit,
         token_hold: timing.token_hold,
         join: timing.join,

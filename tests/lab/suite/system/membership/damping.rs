@@ -4,10 +4,11 @@ use std::time::{Duration, Instant};
 
 use corosync_client::admin::Remedy;
 use lab::{
-    Cluster, Flavour, HANG, NodeNumber, Spec, eventually,
+    Cluster, Crypto, Flavour, HANG, NodeNumber, PORT, Spec, eventually,
     sandbox::{self, program},
     system_tests,
 };
+use protocol::{crypto::Header, wire::FrameKind};
 
 use crate::remedies::follow;
 use crate::system::monitoring::history::wait_metric;
@@ -21,17 +22,27 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 pub(crate) fn a_damped_node_is_shown_with_its_wait_and_a_command_admits_it() {
     let cluster = Cluster::start(Spec {
         flavour: Flavour::Ours,
+        crypto: Crypto::Off,
         ..Spec::default()
     });
+    // The kind of a frame is its first byte, after the headers of UDP and of the links.
+    let is_token = format!(
+        "@th,{},8 {}",
+        (8 + Header::BYTES) * 8,
+        FrameKind::Token as u8
+    );
+    let drop_tokens = format!(
+        "table inet stall {{ chain input {{ type filter hook input priority 0; udp dport {PORT} {is_token} drop; }}; }}"
+    );
     let mut wait = 0;
-    // On a busy machine a wait may end before everything was looked at. Then node 3 flaps again,
+    // On a busy machine a wait may end before everything was looked at. Then node 3 stalls again,
     // and waits longer.
     for _ in 0..30 {
         (1..=3).for_each(|number| wait_metric(&cluster, number, "corosync_ring_members 3"));
-        cluster.network().cut(&[3], &[1, 2]);
+        filter_node_3(&cluster, &drop_tokens);
         wait_metric(&cluster, 1, "corosync_ring_members 2");
         wait_metric(&cluster, 3, "corosync_ring_members 1");
-        cluster.network().heal();
+        filter_node_3(&cluster, "flush ruleset");
         let seen = eventually(HANG, || {
             let asked = Instant::now();
             let status = ctl(&cluster, 1, &["status"]);
@@ -69,6 +80,11 @@ pub(crate) fn a_damped_node_is_shown_with_its_wait_and_a_command_admits_it() {
         }
     }
     panic!("the wait was not shown or not ended; the last one was {wait} s");
+}
+
+fn filter_node_3(cluster: &Cluster, rules: &str) {
+    let output = cluster.run_on(3, "nft", [rules]);
+    assert!(output.status.success(), "{output:?}");
 }
 
 /// Whether both sides show the wait, and the command lets node 3 join before its wait would end.

@@ -348,49 +348,6 @@ fn a_ring_keeps_its_quorum_whatever_becomes_of_its_times() {
 }
 
 #[test]
-fn a_reload_does_not_shorten_the_lease_of_a_ring_that_needs_a_poor_link() {
-    // Two nodes need each other for quorum, so their ring waits four times as long for its token.
-    // So does the lease.
-    let second = Duration::from_secs(1);
-    let mut net = Net::administered_as(2, |node, nodes| voting(node, nodes, second));
-    for (node, other) in [(2, 1), (1, 2)] {
-        net.with(node, |executive, now| {
-            fixtures::gather_with_poor_link(executive, now, NodeId::new(other).unwrap());
-        });
-    }
-    net.run_for(second * 5);
-    for after in [second, second * 2] {
-        net.command(1, cfg::Request::ReloadConfig);
-        net.run_for(second / 5);
-        net.check(|node| valid(voting(node, 2, after)));
-        net.run_for(second / 2);
-        assert_eq!([net.applied(1), net.applied(2)], [Some(true); 2]);
-        for node in [1, 2] {
-            let executive = net.executive(node);
-            assert_eq!(
-                executive.inspect().ring().token_timeout(),
-                after * 4,
-                "node {node}"
-            );
-            assert!(
-                executive
-                    .inspect()
-                    .quorate_in(net.now() + after * 3)
-                    .is_some(),
-                "node {node}, {after:?}"
-            );
-            assert!(
-                executive
-                    .inspect()
-                    .quorate_in(net.now() + after * 5)
-                    .is_none(),
-                "node {node}, {after:?}"
-            );
-        }
-    }
-}
-
-#[test]
 fn a_member_that_dies_during_a_reload_leaves_all_others_as_they_were() {
     // Node 3 is lost at each moment from the request to the end of the reload.
     for millis in 0..40 {

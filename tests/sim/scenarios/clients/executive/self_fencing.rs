@@ -32,7 +32,6 @@ fn patient(node: u32, nodes: u32) -> ExecutiveSettings {
     settings.ring.token_hold = timing.token_hold;
     settings.ring.consensus = timing.consensus;
     settings.links.peer_timeout = timing.peer_timeout;
-    settings.links.detection = timing.detection;
     settings
 }
 

@@ -120,8 +120,7 @@ pub(crate) fn the_switch_returns_at_the_last_moment() {
         let mut round = steady(THREE, faults);
         let timing = &mut round.options.timing;
         timing.token_timeout = Duration::from_secs(130);
-        timing.peer_timeout = Duration::from_secs(260);
-        timing.detection = protocol::links::FailureDetection::Fast;
+        timing.peer_timeout = Duration::from_secs(130);
         let gaps = gaps(&round);
         assert!(
             gaps.iter().all(|gap| *gap < 132),
