@@ -48,6 +48,8 @@ pub struct NodeState {
     pub pmxcfs_waits_for: Vec<u32>,
     /// The use of the kernel's DLM.
     pub dlm: Dlm,
+    /// The programs for whose fencing the daemon adapts its behaviour.
+    pub fencing: FencingMode,
     /// A local client, such as pacemaker, has asked to approve a shutdown.
     pub is_shutdown_tracked: bool,
     /// The sessions of its clients.
@@ -99,6 +101,23 @@ impl NodeState {
             .iter()
             .flat_map(|(id, node)| node.links.iter().map(move |link| (*id, link)))
     }
+}
+
+/// What a daemon has concluded from its local clients. sbd counts as diskless unless it was enabled
+/// with a disk when the daemon started.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FencingMode {
+    /// Diskless sbd runs, but Pacemaker does not.
+    DisklessSbd,
+    /// Pacemaker runs, or another client that must approve a shutdown. Its fencing is not known.
+    Pacemaker,
+    /// Both run, so the daemon exits if its node is evicted.
+    PacemakerWithDisklessSbd,
+    /// Neither runs. A mode of a later release is read as this, too.
+    #[default]
+    #[serde(other)]
+    None,
 }
 
 /// The membership and the quorum that clients are told.

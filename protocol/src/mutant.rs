@@ -329,6 +329,24 @@ mutants! {
     /// A hung pmxcfs is disconnected although the members that read have no quorum.
     NeededPmxcfsDisconnected,
 
+    // Pacemaker and sbd.
+    /// The other nodes are told at once of a crash under Pacemaker.
+    CrashNoticeUnderPacemaker,
+    /// The controller hears of an expired lease while the ring cannot deliver.
+    ControllerHearsLeaseGap,
+    /// An evicted node merges before its controller has read of the eviction.
+    RejoinBeforeRead,
+    /// An evicted node is admitted again under diskless sbd.
+    EvictedNodeRejoins,
+    /// sbd gets signs of life from a daemon that may have been evicted during its pause.
+    SbdReassuredAfterPause,
+    /// The fencer hears of an eviction at once.
+    FencerNotDelayed,
+    /// The first majority after a dead switch does not wait for the other nodes.
+    StragglersEvicted,
+    /// A node counts its own pause as silence of its peers.
+    PauseCountsAsSilence,
+
     // Sessions.
     /// A lock is granted before all members have the message that causes it.
     GrantWhenAgreed,

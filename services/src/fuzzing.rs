@@ -14,12 +14,13 @@ pub use crate::{
 /// Decodes `vote_report` and `change`, and applies the change to the vote report.
 pub fn votes(vote_report: &[u8], change: &[u8]) {
     crate::votequorum::fuzzing::lease_inquiry(change);
-    let mut self_fencing = crate::self_fencing::SelfFencing::default();
+    let this = protocol::NodeId::new(1).expect("it is not zero");
+    let mut fencing = crate::fencing::Fencing::new(this);
     for (node, standing) in (1..)
         .filter_map(protocol::NodeId::new)
         .zip([vote_report, change])
     {
-        self_fencing.stage(node, standing);
+        fencing.stage(node, standing);
     }
     crate::votequorum::fuzzing::change(crate::votequorum::fuzzing::part(vote_report), change);
 }

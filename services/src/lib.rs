@@ -10,7 +10,7 @@
 //! |---|---|
 //! | connects the links, the ring and the services | [`executive`] |
 //! | routes deliveries and requests to the services | `dispatch` |
-//! | what the daemon does for Proxmox VE | `pmxcfs` |
+//! | what the daemon does for Pacemaker and sbd, and for Proxmox VE | `fencing`, `pmxcfs` |
 //! | the services | `admin`, `cfg`, `change`, `cmap`, `cpg`, `evs`, `quorum`, `sessions`, `votequorum` |
 //! | what all services share | `node`, `dlm`, [`event`], [`text`] |
 
@@ -28,12 +28,12 @@ mod dlm;
 pub mod event;
 mod evs;
 pub mod executive;
+mod fencing;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod node;
 mod pmxcfs;
 mod quorum;
-mod self_fencing;
 mod sessions;
 pub mod text;
 mod votequorum;

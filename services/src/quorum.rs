@@ -23,9 +23,6 @@ use crate::node::{
     view::{QuorumView, View},
 };
 
-/// The process group of Pacemaker's controllers. The name includes its terminating zero.
-pub(crate) const CONTROLLER_GROUP: &[u8] = b"crmd\0";
-
 /// The service of one node.
 #[derive(Debug)]
 pub(crate) struct Quorum {

@@ -299,9 +299,7 @@ impl<'a> Executor<'a> {
 
     /// Gives the crash notifier a new notice if the current one is outdated.
     pub(super) fn refresh_crash_notice(&mut self) {
-        // Under diskless sbd, a notice would start the others' wait for a reset. Their timeout is
-        // the margin that sbd has with corosync.
-        if self.node.inspect().has_diskless_sbd() {
+        if !self.node.inspect().allows_crash_notice() {
             self.io.crash_notifier.suspend();
         } else if self.node.inspect().wants_crash_notice() || self.io.crash_notifier.wants_notice()
         {

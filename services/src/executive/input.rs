@@ -89,10 +89,6 @@ pub enum NodeInput<'a, 'buffer> {
     /// An asynchronous effect has completed.
     Done(Done),
     /// One of the [awaited readers](super::Inspector::awaited_readers) has unread events.
-    ///
-    /// Pacemaker's controller erases the attributes of the nodes that it has lost. If it read of the
-    /// loss only after the merge, it would erase them on those nodes, too, and with them the
-    /// promotion scores. It sleeps for a second whenever its updates are pending, so it can read late.
     ViewUnread,
     /// The time from [`Executive::poll_timeout`] has come.
     Timeout,

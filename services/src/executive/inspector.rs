@@ -5,7 +5,7 @@ use protocol::{Instant, RingId, links::Links, ring::Ring};
 
 use super::{Executive, state};
 use crate::{
-    event::EventPosition, node::counters::ExecutiveStats, quorum::CONTROLLER_GROUP,
+    event::EventPosition, fencing, node::counters::ExecutiveStats,
     votequorum::prediction::QuorumPredictor,
 };
 
@@ -51,15 +51,12 @@ impl<'a> Inspector<'a> {
         if !self.0.ring.is_about_to_rejoin(now) {
             return Vec::new();
         }
-        // The controller reads its quorum events first, and can sleep before it gets to its group's.
-        let mut readers = self.0.services.cpg.listeners_of(CONTROLLER_GROUP);
-        readers.extend(self.0.services.quorum.clients());
-        readers
+        fencing::readers_before_rejoin(&self.0.services.cpg, &self.0.services.quorum)
     }
 
-    /// Whether sbd watches this daemon, and may have no disk.
-    pub fn has_diskless_sbd(self) -> bool {
-        self.0.services.has_diskless_sbd()
+    /// Whether the other nodes may get a [crash notice](Executive::crash_notice) if the daemon dies.
+    pub fn allows_crash_notice(self) -> bool {
+        fencing::allows_crash_notice(self.0.services.fencing_mode())
     }
 
     /// When the links switch to the addresses of the last reload. `None`: they use them already.

@@ -55,7 +55,7 @@ pub(super) struct ViewGate {
     absence_max: Duration,
     /// `quorum.lease`: whether the members wait for the leases of lost nodes.
     respects_leases: bool,
-    delay: EvictionDelay,
+    delay: ReturnDelay,
 }
 
 /// The last count of the answers to the roll call.
@@ -76,19 +76,14 @@ struct RollCallCount {
 /// The time between two counts of the roll call, for each member.
 const RECOUNT_PER_MEMBER: Duration = Duration::from_millis(1);
 
-/// Under diskless sbd, nodes that are missing from a quorate view are taken for fenced, and have to
-/// reset. So nodes that regain quorum wait a little, in case the others are about to return, too.
+/// A wait before nodes regain quorum, in case the others are about to return, too.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum EvictionDelay {
+enum ReturnDelay {
     Unneeded,
     /// It begins when nothing else holds up quorum, unless this node still has quorum then.
-    Pending,
+    Pending(Duration),
     Until(Instant),
 }
-
-/// After a dead switch, the paths do not all return at the same moment.
-/// ARP retries once a second, and a merge over a link that has just failed can take 3 s.
-const STRAGGLER_WAIT: Duration = Duration::from_secs(4);
 
 /// How far the installed ring has come. After the sync, all members change state at the same
 /// position in the total order.
@@ -112,7 +107,7 @@ enum GateState {
 struct NextView {
     ring: RingId,
     view: View,
-    /// Some member had a valid lease when the sync began, or there is an [`EvictionDelay`].
+    /// Some member had a valid lease when the sync began, or there is a [`ReturnDelay`].
     is_held_during_wait: bool,
     wait: LeaseWait,
 }
@@ -156,7 +151,7 @@ impl ViewGate {
             holders: LeaseHolders::default(),
             absence_max,
             respects_leases: settings.lease,
-            delay: EvictionDelay::Unneeded,
+            delay: ReturnDelay::Unneeded,
         }
     }
 
@@ -312,12 +307,12 @@ impl ViewGate {
             },
         });
         self.holders.unite(now, &completion.members, received);
-        self.delay = EvictionDelay::Unneeded;
+        self.delay = ReturnDelay::Unneeded;
     }
 
-    /// See [`EvictionDelay`]. All members call this after the same sync.
-    pub(super) fn wait_for_stragglers(&mut self) {
-        self.delay = EvictionDelay::Pending;
+    /// See [`ReturnDelay`]. All members call this after the same sync.
+    pub(super) fn delay_return(&mut self, wait: Duration) {
+        self.delay = ReturnDelay::Pending(wait);
         if let GateState::AwaitingDevice(next) = &mut self.state {
             // Hold the view even if no lost node has a lease, so that `check_leases` runs the
             // delay.
@@ -502,13 +497,15 @@ impl ViewGate {
         self.state.set_wait(wait);
     }
 
-    /// Starts the [`EvictionDelay`] if it is pending. Returns its end, unless that has passed.
+    /// Starts the [`ReturnDelay`] if it is pending. Returns its end, unless that has passed.
     fn delay_until(&mut self, now: Instant) -> Option<Instant> {
-        if self.delay == EvictionDelay::Pending && !self.lease.is_held() {
-            self.delay = EvictionDelay::Until(now + STRAGGLER_WAIT);
+        if let ReturnDelay::Pending(wait) = self.delay
+            && !self.lease.is_held()
+        {
+            self.delay = ReturnDelay::Until(now + wait);
         }
         match self.delay {
-            EvictionDelay::Until(end) if now < end => Some(end),
+            ReturnDelay::Until(end) if now < end => Some(end),
             _ => None,
         }
     }

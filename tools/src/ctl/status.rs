@@ -2,7 +2,9 @@
 //! there is no ring.
 
 use clap::Args;
-use corosync_client::admin::{Device, EventKind, Link, Node, NodeState, Quality, Socket};
+use corosync_client::admin::{
+    Device, EventKind, FencingMode, Link, Node, NodeState, Quality, Socket,
+};
 use diagnosis::{Finding, Names, diagnose};
 use serde::Serialize;
 
@@ -47,6 +49,7 @@ pub(super) fn run(options: &Options, daemon: &Daemon, as_json: bool) -> Result<E
     let mut text = Text::default();
     let mut rows = summary(state);
     rows.extend(configuration(state));
+    rows.extend(fencing(state.fencing).map(|mode| field("Fencing", plain(mode))));
     if status.is_original {
         rows.insert(2, field("Daemon", plain("the original corosync")));
         rows.push(field("Failover", plain(failover(state))));
@@ -100,6 +103,17 @@ pub(super) fn take(daemon: &Daemon) -> Result<Status, Failure> {
         is_original: facts.original.is_some(),
         state: facts.members.local,
     })
+}
+
+fn fencing(mode: FencingMode) -> Option<&'static str> {
+    match mode {
+        FencingMode::None => None,
+        FencingMode::DisklessSbd => Some("diskless sbd, but Pacemaker is not connected"),
+        FencingMode::Pacemaker => Some("left to Pacemaker; no diskless sbd is connected"),
+        FencingMode::PacemakerWithDisklessSbd => {
+            Some("diskless sbd: if this node is evicted, its daemon exits and sbd resets it")
+        }
+    }
 }
 
 /// When the original corosync has a ring without a node that has crashed or lost power.

@@ -178,6 +178,7 @@ fn full_state() -> Value {
         "ring": { "id": ring, "members": [1], "waits_for": { "kind": "sync" }, "stalled_ms": 1, "token_ms_ago": 1 },
         "quorum": quorum, "nodes": { "2": node }, "removal_waits_for": [3], "reload_differs_on": [2],
         "pmxcfs_waits_for": [2],
+        "fencing": "pacemaker_with_diskless_sbd",
         "dlm": { "nodes": [1], "lockspaces": ["text"] },
         "counters": {
             "last_pause": {}, "token_losses": counts, "sent_frames": counts, "received_frames": counts,

@@ -1,4 +1,4 @@
-//! What the daemon owes to diskless sbd, where fencing is only a wait.
+//! Which nodes were evicted under diskless sbd, where fencing is only a wait.
 //!
 //! When a side with quorum loses a node, Pacemaker waits for `stonith-watchdog-timeout`, and then
 //! starts that node's resources elsewhere. Nothing cancels the wait. It relies on sbd having reset
@@ -20,22 +20,12 @@ use protocol::{Member, NodeId, RingSeq};
 
 use crate::node::view::{QuorumView, View};
 
-/// The process group that sbd joins to watch the daemon. The name includes its terminating zero.
-pub(crate) const SBD_GROUP: &[u8] = b"sbd:cluster\0";
-
-/// The process group of Pacemaker's fencers.
-pub(crate) const FENCER_GROUP: &[u8] = b"stonith-ng\0";
-
 /// One node's part in that rule.
 #[derive(Debug, Default)]
-pub(crate) struct SelfFencing {
-    /// The local sbd is known to have a disk, through which the others can reset this node.
-    pub(crate) sbd_has_disk: bool,
+pub(super) struct Evictions {
     /// The last view with quorum. `None` if the local Pacemaker has seen none, and so has started
     /// no resource.
     quorate_view: Option<View>,
-    /// The daemon was paused for longer than the others wait, and has had no new view since.
-    pub(crate) is_back_from_pause: bool,
     /// The reports of the present sync.
     standings: BTreeMap<NodeId, Standing>,
 }
@@ -54,9 +44,9 @@ struct Standing {
     quorate_side: Vec<u32>,
 }
 
-impl SelfFencing {
+impl Evictions {
     /// Clients have been told this view.
-    pub(crate) fn handle_view(&mut self, view: &QuorumView, has_pacemaker: bool) {
+    pub(super) fn handle_view(&mut self, view: &QuorumView, has_pacemaker: bool) {
         if view.is_quorate {
             self.quorate_view = Some(view.view.clone());
         } else if !has_pacemaker {
@@ -64,17 +54,17 @@ impl SelfFencing {
         }
     }
 
-    pub(crate) fn has_had_quorum(&self) -> bool {
+    pub(super) fn has_had_quorum(&self) -> bool {
         self.quorate_view.is_some()
     }
 
-    pub(crate) fn abort_sync(&mut self) {
+    pub(super) fn begin_sync(&mut self) {
         self.standings.clear();
     }
 
     /// This node's part of a sync. `quorate_side`: the members that have stayed with it, if they
     /// still have quorum.
-    pub(crate) fn report(&self, quorate_side: Option<&[Member]>) -> Option<Bytes> {
+    pub(super) fn report(&self, quorate_side: Option<&[Member]>) -> Option<Bytes> {
         let view = self.quorate_view.as_ref()?;
         let standing = Standing {
             ring: view.ring?.seq,
@@ -89,7 +79,7 @@ impl SelfFencing {
     }
 
     /// Takes a member's part of the sync. Returns the members that it shows to be evicted.
-    pub(crate) fn stage(&mut self, sender: NodeId, data: &[u8]) -> Vec<NodeId> {
+    pub(super) fn stage(&mut self, sender: NodeId, data: &[u8]) -> Vec<NodeId> {
         let Some(new) = Standing::decode(data) else {
             return Vec::new();
         };
@@ -106,7 +96,7 @@ impl SelfFencing {
     }
 
     /// Whether quorum for a ring of these members would evict a node.
-    pub(crate) fn would_evict(&self, members: &[Member]) -> bool {
+    pub(super) fn would_evict(&self, members: &[Member]) -> bool {
         let is_absent = |node: &u32| members.iter().all(|member| member.node.get() != *node);
         let latest = self.standings.values().max_by_key(|standing| standing.ring);
         latest.is_some_and(|standing| standing.view.iter().any(is_absent))

@@ -1,0 +1,239 @@
+//! What the daemon does for Pacemaker and sbd. Nothing else in the daemon recognises these programs.
+//! Decisions 0027 and 0030 have the reasons and the worst cases.
+//!
+//! | behaviour | trigger | harm prevented | tested with | mutation |
+//! |---|---|---|---|---|
+//! | no crash notice | Pacemaker or diskless sbd runs | Resources start elsewhere while they still run here. | A, B | `CrashNoticeUnderPacemaker` |
+//! | the controller hears of a lost quorum later | the ring cannot deliver | Its outdated "no quorum" gets healthy nodes reset. | A, B | `ControllerHearsLeaseGap` |
+//! | a ring without the majority first; the ring does this for every client | this node was evicted | The controller acts on the others' loss with quorum. | A, B | `EvictedMergesAtOnce` |
+//! | the merge waits until that ring's events are read | the same | The controller erases the others' promotion scores. | A, B | `RejoinBeforeRead` |
+//! | an evicted node exits: see [`evictions`] | diskless sbd | Quorum ends sbd's countdown, but not the others' wait. | A, B | `EvictedNodeRejoins` |
+//! | sbd gets no sign of life, and a view without quorum is an exit | diskless sbd, after a pause | The countdown starts again, and ends after that wait. | A, B | `SbdReassuredAfterPause` |
+//! | the fencer's events wait: see [`fencer_delay`] | diskless sbd, an eviction | With 5 s and 10 s, the wait ends before the reset. | A, B | `FencerNotDelayed` |
+//! | a returning quorum waits for stragglers | the same | After a dead switch, the last ports' nodes are reset. | A, B | `StragglersEvicted` |
+//!
+//! A is Debian 12, with Pacemaker 2.1.5 and sbd 1.5.2. B is Debian 13, with Pacemaker 3.0.0 and the
+//! same sbd.
+
+mod evictions;
+mod fencer_delay;
+
+use std::time::Duration;
+
+use api::FencingMode;
+use bytes::Bytes;
+use ipc::message::ClientId;
+use protocol::{Instant, Member, NodeId, mutant};
+use votes::lease::RingWatch;
+
+use self::{evictions::Evictions, fencer_delay::FencerDelay};
+use crate::{
+    cfg::Cfg,
+    cpg::Cpg,
+    node::{effect::Effect, view::QuorumView},
+    quorum::Quorum,
+};
+
+/// The process groups of sbd, and of Pacemaker's controllers and fencers. Each name includes its
+/// terminating zero.
+const SBD_GROUP: &[u8] = b"sbd:cluster\0";
+const CONTROLLER_GROUP: &[u8] = b"crmd\0";
+const FENCER_GROUP: &[u8] = b"stonith-ng\0";
+
+/// After a dead switch, the paths do not all return at the same moment. ARP retries once a second,
+/// and a merge over a link that has just failed can take 3 s.
+const STRAGGLER_WAIT: Duration = Duration::from_secs(4);
+
+/// One node's part in these rules.
+#[derive(Debug)]
+pub(crate) struct Fencing {
+    node: NodeId,
+    /// The local sbd is known to have a disk, through which the others can reset this node.
+    sbd_has_disk: bool,
+    evictions: Evictions,
+    /// `None` once the token or a new view has shown what the others did meanwhile.
+    pause: Option<Pause>,
+    fencer_delay: FencerDelay,
+}
+
+/// A time in which this daemon did not run.
+#[derive(Clone, Copy, Debug)]
+struct Pause {
+    ended: Instant,
+    /// When the others evict this node, unless they hear of it.
+    eviction: Instant,
+}
+
+/// What runs on this node.
+impl Fencing {
+    pub(crate) fn new(node: NodeId) -> Self {
+        Self {
+            node,
+            sbd_has_disk: false,
+            evictions: Evictions::default(),
+            pause: None,
+            fencer_delay: FencerDelay::default(),
+        }
+    }
+
+    pub(crate) fn set_sbd_has_disk(&mut self) {
+        self.sbd_has_disk = true;
+    }
+
+    /// Pacemaker's main process tracks shutdowns. Its controller and the resources can outlive it.
+    pub(crate) fn mode(&self, cpg: &Cpg, cfg: &Cfg) -> FencingMode {
+        let is_in = |group| cpg.nodes_in(group).any(|node| node == self.node);
+        let has_pacemaker = cfg.trackers() > 0 || is_in(CONTROLLER_GROUP);
+        let has_diskless_sbd = !self.sbd_has_disk && is_in(SBD_GROUP);
+        match (has_pacemaker, has_diskless_sbd) {
+            (false, false) => FencingMode::None,
+            (false, true) => FencingMode::DisklessSbd,
+            (true, false) => FencingMode::Pacemaker,
+            (true, true) => FencingMode::PacemakerWithDisklessSbd,
+        }
+    }
+
+    /// Whether resources may run here that only a reset by diskless sbd would stop in time. A
+    /// Pacemaker that never had quorum runs none.
+    fn relies_on_reset(&self, mode: FencingMode) -> bool {
+        mode == FencingMode::PacemakerWithDisklessSbd && self.evictions.has_had_quorum()
+    }
+
+    /// Clients have been told this view.
+    pub(crate) fn handle_view(&mut self, mode: FencingMode, view: &QuorumView) {
+        let has_pacemaker = matches!(
+            mode,
+            FencingMode::Pacemaker | FencingMode::PacemakerWithDisklessSbd
+        );
+        self.evictions.handle_view(view, has_pacemaker);
+    }
+}
+
+/// Evictions.
+impl Fencing {
+    /// This node's part of a sync, if it relies on diskless sbd. `quorate_side`: the members that
+    /// have stayed with it, if they still have quorum.
+    pub(crate) fn begin_sync(
+        &mut self,
+        mode: FencingMode,
+        quorate_side: Option<&[Member]>,
+    ) -> Option<Bytes> {
+        self.evictions.begin_sync();
+        if !self.relies_on_reset(mode) {
+            return None;
+        }
+        self.evictions.report(quorate_side)
+    }
+
+    /// Takes a member's part of the sync. Returns the members that it shows to be evicted. They
+    /// must exit, and the sync must not complete with them.
+    pub(crate) fn stage(&mut self, sender: NodeId, data: &[u8]) -> Vec<NodeId> {
+        let evicted = self.evictions.stage(sender, data);
+        if mutant!(EvictedNodeRejoins) {
+            return Vec::new();
+        }
+        evicted
+    }
+
+    /// How long a ring of these members waits before it regains quorum, because the nodes that are
+    /// missing then have to reset. All members get the same result.
+    pub(crate) fn straggler_wait(&self, members: &[Member]) -> Option<Duration> {
+        if mutant!(StragglersEvicted) {
+            return None;
+        }
+        self.evictions
+            .would_evict(members)
+            .then_some(STRAGGLER_WAIT)
+    }
+
+    /// Clients are about to get a view of these members.
+    pub(crate) fn activate(&mut self, now: Instant, members: &[Member], cpg: &Cpg) {
+        self.pause = None;
+        if mutant!(FencerNotDelayed) {
+            return;
+        }
+        if self.evictions.would_evict(members) {
+            self.fencer_delay.start(now, cpg.listeners_of(FENCER_GROUP));
+        }
+    }
+
+    /// Returns the effect, unless it is an event for the fencer that has to wait.
+    pub(crate) fn filter(&mut self, effect: Effect) -> Option<Effect> {
+        self.fencer_delay.filter(effect)
+    }
+
+    /// Returns the events whose wait is over.
+    pub(crate) fn release(&mut self, now: Instant) -> Vec<Effect> {
+        self.fencer_delay.release(now)
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
+        self.fencer_delay.poll_timeout()
+    }
+}
+
+/// Pauses of this daemon.
+impl Fencing {
+    /// The daemon runs again after a pause of this `length`. The others wait for `timeout`.
+    pub(crate) fn handle_pause(&mut self, now: Instant, length: Duration, timeout: Duration) {
+        let eviction = self
+            .pause
+            .map_or(now + timeout - length, |first| first.eviction);
+        self.pause = Some(Pause {
+            ended: now,
+            eviction,
+        });
+    }
+
+    /// A whole rotation of the ring that clients know shows that this node is still a member. One visit
+    /// does not, because that token may have waited in the socket.
+    pub(crate) fn watch(&mut self, ring: RingWatch) {
+        self.pause.take_if(|pause| {
+            ring.operational
+                && ring
+                    .visits
+                    .is_none_or(|visits| visits.previous >= pause.ended)
+        });
+    }
+
+    /// Whether sbd must get no sign of life: no answer, and no view without quorum.
+    ///
+    /// After a pause, this node waits longer for the others than they wait for it. If it is cut off,
+    /// a countdown that began only with its own new view would end after they have started its
+    /// resources.
+    pub(crate) fn must_not_reassure_sbd(&self, now: Instant, mode: FencingMode) -> bool {
+        if mutant!(SbdReassuredAfterPause) {
+            return false;
+        }
+        self.pause.is_some_and(|pause| pause.eviction <= now) && self.relies_on_reset(mode)
+    }
+}
+
+/// Whether the other nodes may be told at once if this daemon crashes.
+pub(crate) fn allows_crash_notice(mode: FencingMode) -> bool {
+    matches!(mode, FencingMode::None | FencingMode::Pacemaker)
+}
+
+/// The clients whose processes do not hear of a lost quorum while the ring cannot deliver. The
+/// controller acts on that by a multicast, which would only wait now, and do harm later.
+pub(crate) fn late_listeners(cpg: &Cpg) -> Vec<ClientId> {
+    if mutant!(ControllerHearsLeaseGap) {
+        return Vec::new();
+    }
+    cpg.listeners_of(CONTROLLER_GROUP)
+}
+
+/// The ring's policy for a return after an eviction: these clients read their events first.
+///
+/// The controller erases the attributes of the nodes that it has lost. If it read of the loss only
+/// after the merge, it would erase them on those nodes, too. It sleeps for a second whenever its
+/// updates are pending, so it can read late. Pacemaker 3.0.2 does neither, so this can go with the
+/// support of earlier versions.
+pub(crate) fn readers_before_rejoin(cpg: &Cpg, quorum: &Quorum) -> Vec<ClientId> {
+    if mutant!(RejoinBeforeRead) {
+        return Vec::new();
+    }
+    let mut readers = cpg.listeners_of(CONTROLLER_GROUP);
+    readers.extend(quorum.clients());
+    readers
+}
