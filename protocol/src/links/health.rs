@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use super::{DownCause, LinkId, LinkPing, LinkSettings, Stall, frame::Challenge, lag::Lag};
-use crate::{pacing::Pacing, rtt::Rtt, time::Instant};
+use crate::{mutant, pacing::Pacing, rtt::Rtt, time::Instant};
 
 /// What shows that a connected link works.
 #[derive(Debug)]
@@ -227,7 +227,7 @@ impl Health {
     pub(super) fn expiry(&self, limits: &Timeouts) -> Expiry {
         let resumed = limits.resumed;
         let after = |last: Option<Instant>, limit| last.map_or(Instant::NEVER, |last| last + limit);
-        let heard = after(self.waits.sign, limits.silence).max(resumed + limits.grace);
+        let heard = after(self.waits.sign, limits.silence).max(limits.end_of_wait_after_pause());
         let since_pause = |since: Instant| since.max(resumed);
         let echoed = after(self.waits.echo.map(since_pause), limits.echo);
         let echoed_base = after(self.waits.base.map(since_pause), limits.base);
@@ -247,7 +247,7 @@ impl Health {
             return None;
         };
         let deadline = stall.counts_from(self.echoed.issued()) + stall.hold + limits.silence;
-        let after_pause = limits.resumed + limits.grace;
+        let after_pause = limits.end_of_wait_after_pause();
         let still_sends = self.heard > after_pause.max(deadline - limits.silence / LATE_SHARE);
         Some(Expiry {
             at: deadline.max(after_pause),
@@ -301,7 +301,7 @@ pub(super) struct Timeouts {
     /// Maximum time without an echo in a datagram of the base size. It is the longest of these
     /// timeouts, so an older echo proves nothing.
     pub(super) base: Duration,
-    /// After a pause of this node, no contact ends before this time has passed.
+    /// The least time that a peer gets for an answer.
     pub(super) grace: Duration,
     /// End of the last pause of this node.
     pub(super) resumed: Instant,
@@ -334,6 +334,15 @@ impl Timeouts {
             resumed,
             stall: None,
         }
+    }
+
+    /// Until when no peer is given up after a pause of this node. The peers may have been paused,
+    /// too, and resume a little later. The share of the timeout is that of corosync's `consensus`.
+    fn end_of_wait_after_pause(&self) -> Instant {
+        if mutant!(PauseCountsAsSilence) {
+            return self.resumed + self.grace;
+        }
+        self.resumed + self.grace.max(self.silence * 3 / 5)
     }
 
     /// Whether this node is so far behind that a missing answer says nothing about a path.
@@ -385,6 +394,5 @@ const BASE_LATER_HEARTBEATS: u32 = 10;
 /// peer timeout.
 const ECHO_HEARTBEATS: u32 = 20;
 
-/// After a pause of this node, peers have this many heartbeat intervals to show that they are
-/// alive.
+/// See [`Timeouts::grace`].
 const GRACE_HEARTBEATS: u32 = 5;

@@ -129,8 +129,10 @@ fn the_return_of_the_first_node_does_not_restart_the_wait_for_the_second() {
             world.run_for(percent(back - gone));
             isolate(&mut world, &[second]);
             let took = percent(back) + fail_over(&mut world, &[second]);
+            // A node that was paused gives its peers `consensus` to show that they were, too.
+            let after_pause = percent(if is_paused { back + 125 } else { 0 });
             assert!(
-                took <= with_corosync(gone),
+                took <= with_corosync(gone).max(after_pause),
                 "{second}, {gone} to {back}, paused: {is_paused}: {took:?}"
             );
             assert_no_gap(&world, &[second]);
