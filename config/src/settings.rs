@@ -66,7 +66,7 @@ impl Config {
         self.executive.quorum.is_none() && self.cluster.nodes.len() > 1
     }
 
-    /// One sentence on how long a silent node stays a member. Blocks on the disk.
+    /// One sentence on how long a silent node stays a member.
     pub fn failure_detection(&self) -> String {
         let links = &self.executive.links;
         let ring = self.executive.ring.for_links(links);
@@ -85,13 +85,6 @@ impl Config {
             ),
             _ => String::new(),
         };
-        let has_diskless_sbd =
-            crate::sbd::Sbd::of_this_machine().is_some_and(|sbd| sbd.is_diskless);
-        let ending = if has_diskless_sbd {
-            "a stop"
-        } else {
-            "a crash or stop"
-        };
         let other = match self.executive.detection {
             FailureDetection::Fast => "\"patient\" rides out faults of several seconds",
             FailureDetection::Patient => "\"fast\" waits only for totem.token, 1 s by default",
@@ -101,7 +94,7 @@ impl Config {
         };
         format!(
             "a silent or paused node stays a member for {:.1} s, and failover starts within {:.1} \
-             s{with_vote}; after {ending} of its daemon, at once \
+             s{with_vote}; after a stop of its daemon, or a crash without Pacemaker, at once \
              (totem.failure_detection is \"{}\": {other})",
             least.as_secs_f64(),
             most.as_secs_f64(),

@@ -209,9 +209,13 @@ impl Fencing {
     }
 }
 
-/// Whether the other nodes may be told at once if this daemon crashes.
+/// Whether the other nodes may be told at once if this daemon crashes. Its resources keep running
+/// then. The others' timeout is the margin for sbd's reset, or for a restart without fencing.
 pub(crate) fn allows_crash_notice(mode: FencingMode) -> bool {
-    matches!(mode, FencingMode::None | FencingMode::Pacemaker)
+    if mutant!(CrashNoticeUnderPacemaker) {
+        return true;
+    }
+    mode == FencingMode::None
 }
 
 /// The clients whose processes do not hear of a lost quorum while the ring cannot deliver. The

@@ -28,7 +28,7 @@ use std::{collections::BTreeSet, time::Duration};
 use config::sbd::Sbd;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::cib::{Cib, uses_fence_device};
+pub(crate) use self::cib::Cib;
 use self::{
     cib::Placement,
     scheduler::Veto,

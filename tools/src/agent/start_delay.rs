@@ -1,16 +1,15 @@
-//! Keeps a daemon that has ended under Pacemaker from coming back before its node is fenced.
+//! Keeps a daemon that has ended under Pacemaker from coming back before sbd resets its node.
 //!
 //! Pacemaker cannot stop its resources without the daemon, so they keep running. There are two ways
 //! in which the daemon can come back too soon:
 //!
 //! - **A start.** The units of corosync-qdevice, corosync-notifyd and Pacemaker restart by
 //!   themselves, and start `corosync.service` within a second. sbd would reconnect and end its
-//!   countdown. With power fencing, the node would be in the ring again when it is switched off,
-//!   and the ring would wait for it. `corosync-start-delay.service` delays the start.
+//!   countdown. `corosync-start-delay.service` delays the start.
 //! - **A stop or restart** by a script or an administrator. systemd would stop sbd, while the other
 //!   nodes count on the reset. `corosync-sbd-guard.service` delays that stop.
 
-use std::{fs, path::Path, thread, time::Duration};
+use std::{path::Path, thread, time::Duration};
 
 use config::{Config, sbd::Sbd};
 
@@ -18,7 +17,7 @@ use super::{
     unit::{COROSYNC, PACEMAKER, SBD, Unit},
     uptime,
 };
-use crate::{Failure, pacemaker, say};
+use crate::{Failure, say};
 
 /// Enough for a fence agent and the usual delay in a pair.
 const FENCE_AGENT_MAX: Duration = Duration::from_secs(30);
@@ -27,22 +26,16 @@ const FENCE_AGENT_MAX: Duration = Duration::from_secs(30);
 /// but one that is too short allows two writers.
 const UNKNOWN_MAX: Duration = Duration::from_secs(300);
 
-/// Pacemaker does not answer without the daemon, but keeps its configuration here.
-const STORED_CIB: &str = "/var/lib/pacemaker/cib/cib.xml";
-
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Returns when the daemon may start.
 pub(super) fn await_fencing() -> Result<(), Failure> {
     let ended = time_of(COROSYNC, "ActiveExit")?;
-    // An orderly stop ends both units, so neither is older than the end of the daemon.
-    if has_outlived(SBD, ended)? {
-        wait_while(SBD, ended, reset_max())
-    } else if has_outlived(PACEMAKER, ended)? && is_being_fenced() {
-        wait_while(PACEMAKER, ended, FENCE_AGENT_MAX)
-    } else {
-        Ok(())
+    // An orderly stop ends both units, so sbd is not older than the end of the daemon.
+    if has_sbd_outlived(ended)? {
+        wait_for_sbd(ended)?;
     }
+    Ok(())
 }
 
 /// Returns when sbd may stop.
@@ -53,24 +46,24 @@ pub(super) fn await_reset() -> Result<(), Failure> {
     }
     let ended = time_of(COROSYNC, "ActiveExit")?;
     let had_pacemaker = !PACEMAKER.is_inactive()? || time_of(PACEMAKER, "InactiveEnter")? > ended;
-    if had_pacemaker && has_outlived(SBD, ended)? {
-        wait_while(SBD, ended, reset_max())?;
+    if had_pacemaker && has_sbd_outlived(ended)? {
+        wait_for_sbd(ended)?;
     }
     Ok(())
 }
 
-/// Waits while `unit` runs, for at most `limit` after the daemon has `ended`.
-fn wait_while(unit: Unit<'_>, ended: Duration, limit: Duration) -> Result<(), Failure> {
-    let until = ended + limit;
+/// Waits while sbd runs, until it must have reset the node whose daemon has `ended`.
+fn wait_for_sbd(ended: Duration) -> Result<(), Failure> {
+    let until = ended + reset_max();
     if uptime() < until {
         say(&format!(
             "the daemon has ended while {} was running: waiting up to {} s, so that this node can \
              be fenced",
-            unit.0,
+            SBD.0,
             until.saturating_sub(uptime()).as_secs()
         ));
     }
-    while uptime() < until && has_outlived(unit, ended)? {
+    while uptime() < until && has_sbd_outlived(ended)? {
         thread::sleep(POLL_INTERVAL);
     }
     Ok(())
@@ -83,19 +76,12 @@ fn reset_max() -> Duration {
     eviction.unwrap_or(UNKNOWN_MAX) + watchdog.unwrap_or(UNKNOWN_MAX) + FENCE_AGENT_MAX
 }
 
-/// Whether another node has probably heard of the crash, and runs a fence agent. Safety does not
-/// rest on the answer, because Pacemaker waits for that agent.
-fn is_being_fenced() -> bool {
-    configuration().is_some_and(|config| config.cluster.nodes.len() > 1)
-        && fs::read_to_string(STORED_CIB).is_ok_and(|cib| pacemaker::uses_fence_device(&cib))
-}
-
 fn configuration() -> Option<Config> {
     config::load(&config::find(Path::new("/etc/corosync"))).ok()
 }
 
-fn has_outlived(unit: Unit<'_>, ended: Duration) -> Result<bool, Failure> {
-    Ok(unit.is_active()? && time_of(unit, "ActiveEnter")? < ended)
+fn has_sbd_outlived(ended: Duration) -> Result<bool, Failure> {
+    Ok(SBD.is_active()? && time_of(SBD, "ActiveEnter")? < ended)
 }
 
 /// Zero if the event has not happened since the boot.

@@ -168,21 +168,6 @@ impl Cib {
     }
 }
 
-/// Whether the text of a CIB has a fence device, and does not disable fencing.
-pub(crate) fn uses_fence_device(text: &str) -> bool {
-    let Ok(document) = parse_xml(text) else {
-        return false;
-    };
-    let is_disabled = document.descendants().any(|pair| {
-        matches!(value(pair, "name"), "stonith-enabled" | "fencing-enabled")
-            && !is_true(value(pair, "value"))
-    });
-    !is_disabled
-        && document
-            .descendants()
-            .any(|it| value(it, "class") == "stonith")
-}
-
 pub(super) fn parse_xml(text: &str) -> Result<Document<'_>, Failure> {
     Document::parse(text)
         .map_err(|error| Failure::new(format_args!("cannot read pacemaker's answer: {error}")))
