@@ -289,18 +289,6 @@ impl Loaded {
     }
 }
 
-impl Found {
-    /// The result if the disk has not responded in time.
-    fn nothing_in_time() -> Self {
-        let cause = || Unusable::Unreadable(io::ErrorKind::TimedOut);
-        Self {
-            ring_seq: Loaded::unusable(cause()),
-            votes: LoadedVotes::Unusable(cause()),
-            last_boot: Err(io::ErrorKind::TimedOut.into()),
-        }
-    }
-}
-
 /// A sequence above all that a node can have used, unless it has formed more than one ring per
 /// microsecond since 1970.
 ///

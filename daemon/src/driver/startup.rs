@@ -1,8 +1,6 @@
 //! What a node needs before it looks for a ring: its stored state, and then a socket on one of its
 //! links. Until then it is outside any ring, but already serves clients.
 
-use std::time::Duration;
-
 use config::Config;
 use protocol::Instant;
 use services::executive::{NodeInput, Restored};
@@ -32,17 +30,14 @@ pub(crate) struct Startup {
 /// The next thing that the node needs.
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// The state of its earlier incarnations. If the disk does not respond by `until`, that state
-    /// counts as unusable.
-    State { until: Instant },
+    /// The state of its earlier incarnations. There is no time limit: a node that went on without
+    /// its votes would overwrite them, and could help a second partition to quorum.
+    State,
     /// A socket on one of its links.
     Socket { restored: Restored },
     /// Nothing.
     Nothing,
 }
-
-/// The timeout for reading the state directory.
-const READ_MAX: Duration = Duration::from_secs(3);
 
 impl Startup {
     /// Creates the startup state for a node with this configuration and state directory.
@@ -58,7 +53,7 @@ impl Startup {
     /// When to call [`Self::advance`] at the latest.
     pub(super) fn due(&self, network: &Network) -> Option<Instant> {
         match self.step {
-            Step::State { until } => Some(until),
+            Step::State => None,
             Step::Socket { .. } | Step::Nothing => network.sockets.due(),
         }
     }
@@ -66,9 +61,7 @@ impl Startup {
     /// Starts to read the stored state.
     pub(super) fn begin(&mut self, now: Instant, executor: &mut Executor<'_>) {
         executor.io.store.read();
-        self.step = Step::State {
-            until: now + READ_MAX,
-        };
+        self.step = Step::State;
         let file = self.state.ring_seq_file();
         executor.node.handle(
             now,
@@ -78,7 +71,7 @@ impl Startup {
 
     /// Runs the startup steps that can proceed now.
     pub(super) fn advance(&mut self, now: Instant, executor: &mut Executor<'_>) {
-        if let Step::State { until } = self.step {
+        if matches!(self.step, Step::State) {
             if let Some((file, cause)) = executor
                 .io
                 .store
@@ -88,10 +81,8 @@ impl Startup {
                 let failed = StartError::LaterState(file, cause.to_string());
                 return executor.shutdown.exit_now(failed.exit(executor.io.launch));
             }
-            let found = match executor.io.store.take_found() {
-                Some(found) => found,
-                None if until <= now => executor.io.store.give_up(),
-                None => return,
+            let Some(found) = executor.io.store.take_found() else {
+                return;
             };
             log_loaded(&self.state, &found.ring_seq);
             let votes = if self.has_votes {

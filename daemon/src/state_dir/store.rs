@@ -152,19 +152,10 @@ impl Store {
     /// Takes that state. Ring sequences above theirs are reserved then.
     pub(crate) fn take_found(&mut self) -> Option<Found> {
         let found = self.found.take()?;
-        Some(self.continue_from(*found))
-    }
-
-    /// Stops waiting for the state of earlier incarnations, which then counts as unusable.
-    pub(crate) fn give_up(&mut self) -> Found {
-        self.continue_from(Found::nothing_in_time())
-    }
-
-    fn continue_from(&mut self, found: Found) -> Found {
         self.mark = found.ring_seq.ring_seq;
         self.requested = self.mark;
         self.reserve_above(self.mark);
-        found
+        Some(*found)
     }
 
     /// Returns whether `seq` is covered on stable storage. If not, it is written, and
@@ -207,7 +198,6 @@ impl Store {
                     .map(Done::RingSeqStored)
             }
             Outcome::Remembered(record) => Some(Done::VotesStored(record)),
-            // If startup has continued without it, this late result is never taken.
             Outcome::Read(found) => {
                 self.found = Some(found);
                 None
@@ -337,7 +327,7 @@ impl Helper {
 
 #[cfg(test)]
 mod tests {
-    use std::{future::poll_fn, sync::mpsc::channel};
+    use std::future::poll_fn;
 
     use super::*;
     use crate::state_dir::{Loaded, LoadedVotes, Origin};
@@ -456,24 +446,5 @@ mod tests {
             disk.lock().expect("no panic while locked").votes,
             Some(*stored_votes(7))
         );
-    }
-
-    #[tokio::test(flavor = "current_thread")]
-    async fn a_disk_that_does_not_answer_at_the_start_is_not_waited_for() {
-        let (release, hangs) = channel::<()>();
-        let hangs = Mutex::new(hangs);
-        let read = move || {
-            let _ = hangs.lock().expect("no panic while locked").recv();
-            found(7)
-        };
-        let mut store =
-            Store::start_with(read, |_| Ok(()), Health::default(), RETRY).expect("a thread");
-        store.read();
-        let found = store.give_up();
-        assert!(found.ring_seq.ring_seq > RingSeq(1 << 50), "{found:?}");
-        assert!(matches!(found.votes, LoadedVotes::Unusable(_)));
-        assert!(!store.request(RingSeq(found.ring_seq.ring_seq.0 + 4)));
-        drop(release);
-        while !matches!(done(&mut store).await, Some(Done::RingSeqStored(_))) {}
     }
 }

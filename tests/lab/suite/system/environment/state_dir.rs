@@ -3,7 +3,9 @@
 
 use std::{collections::BTreeSet, fs, path::PathBuf, time::Duration};
 
-use lab::{Client, ClientOptions, Cluster, Event, Spec, StateFault, median, sandbox, system_tests};
+use lab::{
+    Client, ClientOptions, Cluster, Event, Spec, StateFault, compile, median, sandbox, system_tests,
+};
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::Libcpg;
@@ -11,7 +13,8 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [Libcpg] membership_changes_are_quick_while_a_state_directory_is_full,
         [Libcpg] membership_changes_are_quick_while_a_state_directory_is_read_only,
         [Libcpg] membership_changes_are_quick_while_a_state_directory_hangs,
-        [Libcpg] a_daemon_starts_into_its_cluster_whatever_is_wrong_with_its_state_directory,
+        [Libcpg] a_daemon_starts_into_its_cluster_although_its_state_directory_takes_no_write,
+        [] a_disk_that_is_slow_at_boot_costs_no_vote,
         [Libcpg] a_daemon_killed_at_any_moment_finds_a_good_record_and_repeats_no_ring,
         [Libcpg] a_daemon_that_finds_no_good_record_says_so_and_repeats_no_ring,
     ]
@@ -101,8 +104,8 @@ fn time_changes(fault: StateFault, reason: &str) -> Vec<Duration> {
     took
 }
 
-fn a_daemon_starts_into_its_cluster_whatever_is_wrong_with_its_state_directory() {
-    for fault in [StateFault::Full, StateFault::ReadOnly, StateFault::Hanging] {
+fn a_daemon_starts_into_its_cluster_although_its_state_directory_takes_no_write() {
+    for fault in [StateFault::Full, StateFault::ReadOnly] {
         let mut cluster = Cluster::new(Spec::default());
         cluster.node_mut(3).put_state_on_tmpfs();
         cluster.node_mut(3).break_state(fault);
@@ -119,6 +122,31 @@ fn a_daemon_starts_into_its_cluster_whatever_is_wrong_with_its_state_directory()
             .wait_log("the state directory can be written again");
         assert_no_ring_twice(&client);
     }
+}
+
+fn a_disk_that_is_slow_at_boot_costs_no_vote() {
+    let mut cluster = Cluster::start(Spec::with_quorum());
+    cluster.wait_quorum(&[1, 2, 3]);
+    for number in 1..=3 {
+        cluster.node_mut(number).terminate();
+        cluster.node_mut(number).wait_end();
+    }
+    let hang = sandbox::root().join("hang");
+    fs::write(&hang, "").expect("write a file");
+    let library = compile("slow_fsync", &["-shared", "-fPIC"]);
+    let preload = format!("LD_PRELOAD={}", library.display());
+    let switch = format!("FSYNC_WAITS={}", hang.display());
+    cluster
+        .node_mut(2)
+        .start_through(["env", &preload, &switch]);
+    cluster.start_node(1);
+    cluster.start_node(2);
+    assert!(
+        !cluster.node_mut(2).is_ready_within(Duration::from_secs(6)),
+        "it has gone on without its votes"
+    );
+    fs::remove_file(hang).expect("remove a file");
+    cluster.wait_quorum(&[1, 2]);
 }
 
 fn a_daemon_killed_at_any_moment_finds_a_good_record_and_repeats_no_ring() {
