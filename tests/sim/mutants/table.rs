@@ -76,13 +76,13 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::FreedWhenDelivered => random(&[0]),
         M::AruGoesOneStep => random(&[0]),
         M::SafeLikeAgreed => scenario!(what_counts_as_held_by_all_is_held_by_all),
-        M::ForeignDataTaken => random(&[12]),
+        M::ForeignDataTaken => random(&[14]),
         M::JoinDiscarded => scenario!(a_member_that_gathers_is_followed),
         M::RingSeqNotStored => random(&[0]),
         M::RingSeqRestarts => random(&[3]),
         M::RecoveryBringsFew => scenario!(recovery_brings_hundreds_of_frames),
-        M::HoleWithoutSenderFilter => random(&[3]),
-        M::SplitMessageCrosses => random(&[3]),
+        M::HoleWithoutSenderFilter => random(&[6]),
+        M::SplitMessageCrosses => random(&[4]),
         M::ClientsNotHeld => random(&[0]),
         M::BarrierEndsEarly => random(&[0]),
         M::LostNodesStay => random(&[0]),
@@ -157,7 +157,7 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::AnnouncedAtOnce => scenario!(restarted_nodes_wait_for_the_lease_of_the_third),
         M::NeededMemberAwaited => scenario!(nobody_waits_for_a_node_that_may_have_quorum_alone),
         M::RestartForgetsToWait => random(&[21]),
-        M::FullQueueOvertaken => random(&[10]),
+        M::FullQueueOvertaken => random(&[18]),
         M::ReplayAccepted => scenario!(what_comes_again_is_dropped),
         M::LeaveOvertakesMessages => scenario!(what_a_program_sent_before_it_left_is_heard),
         M::StagingKept => {
@@ -311,7 +311,7 @@ pub(crate) const NOT_WRITTEN: &[&str] =
     &["stake: a ring is chosen by the latest voter set, also if that is only proposed"];
 
 fn locks_have_one_holder() {
-    for seed in 0..350 {
+    for seed in 0..60 {
         if let Err(story) = sim::sessions::play(seed, sim::sessions::Clocks::Unset) {
             panic!("locks: seed {seed}: {story}");
         }

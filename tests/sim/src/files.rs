@@ -39,7 +39,7 @@ pub struct ConfigFile {
     pub serial: u8,
     /// `totem.config_version`.
     pub version: u8,
-    /// `totem.token`, in tenths of a second.
+    /// `totem.token`, in tenths of a second. With 0, the file has the shipped timeouts.
     pub token_tenths: u8,
     /// `quorum.auto_tie_breaker`.
     pub tie: Tie,
@@ -164,6 +164,9 @@ impl ConfigFile {
 
     /// The timers.
     pub fn timing(&self) -> Timing {
+        if self.token_tenths == 0 {
+            return Timing::shipped(self.listed().count());
+        }
         let timing = Timing::for_token(Duration::from_millis(100) * self.token_tenths.into());
         // Heartbeats are most of the datagrams of an idle cluster.
         Timing {

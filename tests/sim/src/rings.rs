@@ -697,7 +697,7 @@ impl Rings {
         };
         let identities: Vec<Identity> = (0..self.case.nodes.max(node)).map(identity).collect();
         let identities: Vec<&Identity> = identities.iter().collect();
-        let mut settings = settings(&Options::default(), &identities, node as usize - 1).ring;
+        let mut settings = settings(&Options::narrow(), &identities, node as usize - 1).ring;
         settings.accelerated = self.case.accelerated;
         (self.case.tweak)(node, &mut settings);
         settings

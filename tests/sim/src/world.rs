@@ -49,6 +49,7 @@ mod progress;
 mod queries;
 mod script;
 mod settings;
+mod timing;
 mod turn;
 
 pub use self::host::HostCosts;
@@ -56,7 +57,8 @@ pub use arbiters::ArbiterMachines;
 pub use connections::SessionConnection;
 pub use machines::{Cut, Fault, Machine, Machines, Stage};
 pub use queries::{DeliveryGap, RingsTold};
-pub use settings::{CLUSTER_NAME, Release, Timing, settings, with_common_values};
+pub use settings::{CLUSTER_NAME, Release, settings, with_common_values};
+pub use timing::{Timing, default_ring, set_default_window};
 
 /// The seed of a run's randomness, and how to repeat the run.
 #[derive(Clone, Debug)]
@@ -165,6 +167,7 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Self {
+        let ring = default_ring();
         Self {
             timing: Timing::default(),
             protection: Protection::Cleartext,
@@ -176,10 +179,10 @@ impl Default for Options {
             netmtu: 1500,
             queue: QueueLimits::default(),
             reads_on: false,
-            window_size: 50,
-            max_messages: 17,
+            window_size: ring.window_size,
+            max_messages: ring.max_messages,
             accelerated: true,
-            idle_rotations: 1,
+            idle_rotations: ring.seqno_unchanged_const,
             drift: 100,
             groups: vec!["alpha"],
             quorum: None,
@@ -198,6 +201,16 @@ impl Default for Options {
 }
 
 impl Options {
+    /// The default with corosync's small window, in which a long message or a flood takes many
+    /// rotations.
+    pub fn narrow() -> Self {
+        Self {
+            window_size: 50,
+            max_messages: 17,
+            ..Self::default()
+        }
+    }
+
     /// The release that a node has.
     fn release_of(&self, node: NodeId) -> Release {
         self.releases.get(&node).copied().unwrap_or_default()

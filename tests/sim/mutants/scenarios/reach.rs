@@ -100,7 +100,7 @@ pub(crate) fn nodes_that_return_displace_no_member() {
     world.finish();
 }
 
-/// A minority is cut off and returns repeatedly.
+/// Each attempt to admit the node stalls the ring again.
 pub(crate) fn a_node_that_stalls_the_ring_is_kept_out() {
     let names = ["a", "b", "c", "d", "e"];
     let mut world = World::new(seed!(), names);

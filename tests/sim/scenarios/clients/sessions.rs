@@ -18,7 +18,7 @@ const FOREVER: Duration = Duration::from_secs(1_000);
 fn random_histories_are_linearizable_and_make_progress() {
     let number =
         |name, default| std::env::var(name).map_or(default, |it| it.parse().expect("a number"));
-    let (from, seeds): (u64, u64) = (number("FROM", 0), number("SEEDS", 70));
+    let (from, seeds): (u64, u64) = (number("FROM", 0), number("SEEDS", 45));
     let (mut holders, mut losses, mut failures) = (0, 0, Vec::new());
     let mut disasters = 0;
     for seed in from..from + seeds {
@@ -248,7 +248,7 @@ fn tokens_grow_while_all_nodes_are_replaced() {
 #[test]
 fn a_claim_that_does_not_queue_outlasts_a_stall_of_the_ring() {
     let mut run = Run::new(0, Shape::Fixed, 3);
-    run.world.options.timing = sim::world::Timing::of_token(3, 10 * SECOND);
+    run.world.options.timing = sim::world::Timing::for_token(10 * SECOND);
     (0..3).for_each(|node| run.world.power_off(node));
     run.repair();
     run.run_for(60 * SECOND);

@@ -187,6 +187,11 @@ fn finds_the_dead(matrix: &Matrix, is_killed: bool, bound: Duration) {
             .copied()
             .filter(|name| *name != case.names()[victim])
             .collect();
+        let bound = if is_killed {
+            bound
+        } else {
+            bound + world.options.timing.peer_timeout
+        };
         world.crash(case.names()[victim]);
         let took = world.run_until_rings(&[&rest], 10 * bound);
         println!(
@@ -211,7 +216,7 @@ fn few() -> u64 {
 }
 
 #[test]
-fn a_machine_that_dies_is_out_of_an_idle_ring_within_one_and_a_half_seconds() {
+fn a_machine_that_dies_is_out_of_an_idle_ring_within_half_a_second_of_the_timeout() {
     finds_the_dead(
         &Matrix::new(seed!()).nodes([3, 8]).losses([0]).rounds(few()),
         false,
@@ -286,8 +291,8 @@ fn ten_minutes_with_a_pause_of_600_ms_every_five_seconds_change_no_ring() {
 const SECONDS: u64 = 30;
 /// Datagrams that an idle node may send in a second.
 const DATAGRAMS_MAX: u64 = 20;
-/// The longest time from the death of a machine, which nothing reports, to the ring without it.
-const SILENT_MAX: Duration = Duration::from_millis(1_500);
+/// From the end of the peer timeout.
+const SILENT_MAX: Duration = Duration::from_millis(500);
 /// The same for the death of a daemon, which its crash notice reports.
 const KILLED_MAX: Duration = Duration::from_millis(500);
 

@@ -37,7 +37,7 @@ fn flooded(seed: Seed, nodes: usize, len: usize) -> World {
     };
     let options = Options {
         quorum: Some(quorum),
-        ..Options::default()
+        ..Options::narrow()
     };
     let mut world = World::started(seed, names.iter().map(String::as_str), options);
     world.run_until_operational();

@@ -155,7 +155,7 @@ fn a_message_in_fragments_reaches_all_members_of_its_view_or_none() {
             let options = Options {
                 quality,
                 groups: vec!["alpha"],
-                ..Options::default()
+                ..Options::narrow()
             };
             let mut world = World::started(seed!(), ["a", "b", "c"], options);
             world.run_until_operational();

@@ -74,8 +74,7 @@ fn send_steadily(rings: &mut Rings, count: u32, interval: Duration) -> Vec<u64> 
 #[test]
 fn the_messages_of_a_sender_that_streams_share_their_rotations() {
     for case in cases([2, 3, 8]) {
-        let case =
-            case.tweak(|_, settings| (settings.window_size, settings.max_messages) = (512, 256));
+        let case = case.tweak(|_, settings| sim::world::set_default_window(settings));
         let mut rings = Rings::formed(&case);
         let before = rings.monitor.visits.len();
         for _ in 0..800 {

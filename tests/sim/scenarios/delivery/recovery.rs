@@ -32,7 +32,7 @@ fn a_message_of_one_mebibyte_survives_a_change_in_its_middle() {
 #[test]
 fn half_a_message_of_a_dead_sender_is_not_delivered() {
     // 900 kB need several dozen visits of the token. The sender crashes after a few.
-    let mut world = World::new(seed!(), ["a", "b", "c"]);
+    let mut world = World::started(seed!(), ["a", "b", "c"], Options::narrow());
     world.run_until_operational();
     world.sends("c", 1, 900_000, Guarantee::Agreed);
     world.run_for(Duration::from_millis(15));

@@ -11,15 +11,13 @@ use sim::{
 };
 
 fn cluster(seed: Seed, nodes: usize, links: usize) -> World {
-    cluster_with(seed, nodes, links, Timing::of_daemon(nodes))
+    cluster_with(seed, nodes, links, Timing::fast(nodes))
 }
 
 fn cluster_with(seed: Seed, nodes: usize, links: usize, timing: Timing) -> World {
     let quorum = Some(votes::Options::default());
     let options = Options {
         timing,
-        window_size: 512,
-        max_messages: 256,
         quorum,
         links,
         ..Options::default()
@@ -110,7 +108,7 @@ fn slowed_down(
     // With two links, the token can wait on the second one after the frames have drained from the
     // first. Nothing shows that queue, so only the default timeouts outlast it.
     let timing = match links {
-        1 => Timing::of_daemon(nodes),
+        1 => Timing::fast(nodes),
         _ => Timing::compatible(Duration::from_secs(3)),
     };
     let mut world = cluster_with(seed, nodes, links, timing);

@@ -62,7 +62,7 @@ fn case() -> Case {
 #[test]
 fn random_administration_keeps_every_promise() {
     let mut tally = Tally::default();
-    for seed in (0..150).chain(ONCE_FAILED.concat()) {
+    for seed in (0..sim::effort::short_or(80, 150)).chain(ONCE_FAILED.concat()) {
         let outcome = randomised::run(case().seed(seed), &case());
         if let Some(violation) = outcome.violations.first() {
             panic!("{violation}\nrepeat: {}", case().seed(seed).repeat);

@@ -274,7 +274,7 @@ fn a_reload_keeps_the_sender_keys_and_new_ones_do_not_delay_the_token() {
             delay,
             ..Quality::default()
         },
-        timing: Timing::of_daemon(names.len()),
+        timing: Timing::fast(names.len()),
         ..Options::default()
     };
     let mut world = World::started(seed!(), names, options);

@@ -86,7 +86,10 @@ fn a_large_cluster_starts_loses_a_quarter_at_once_and_takes_it_back() {
             case.nodes
         );
         assert!(formed <= FORMED_MAX, "one ring after {formed:?}");
-        assert!(lost <= FORMED_MAX, "a quarter was replaced after {lost:?}");
+        assert!(
+            lost <= eviction_max(&world),
+            "a quarter was replaced after {lost:?}"
+        );
         assert!(back <= FORMED_MAX, "a quarter was back after {back:?}");
         assert!(
             changes <= 4,
@@ -102,12 +105,12 @@ fn one_node_that_comes_and_goes_costs_a_large_cluster_one_change_each_time() {
         let (victim, rest) = case.names().split_last().expect("many");
         let before = world.rings_told();
         let times = if case.nodes > 64 { 1 } else { 3 };
-        let mut evicted_max = FORMED_MAX;
+        let mut evicted_max = eviction_max(&world);
         for _ in 0..times {
             world.crash(victim);
             world.run_until_rings(&[rest], evicted_max);
             // The next time, it dies just after its start.
-            evicted_max = FORMED_MAX.max(start_grace(case) + Duration::from_secs(1));
+            evicted_max = evicted_max.max(start_grace(case) + Duration::from_secs(1));
             world.restart(victim);
             world.run_until_rings(&[case.names()], FORMED_MAX);
         }
@@ -141,13 +144,17 @@ fn one_node_that_hears_half_of_a_large_cluster_is_left_out_once() {
             "{} nodes: left out after {took:?}, with {changes} changes",
             case.nodes
         );
-        assert!(took <= FORMED_MAX, "left out after {took:?}");
+        assert!(took <= eviction_max(&world), "left out after {took:?}");
         assert!(changes <= 2, "{changes} changes to leave out one node");
         world.heal();
         world.run_until_rings(&[case.names()], Duration::from_secs(60));
         world.run_until_operational();
         check_works(&mut world);
     });
+}
+
+fn eviction_max(world: &World) -> Duration {
+    world.options.timing.peer_timeout + Duration::from_secs(4)
 }
 
 /// The longest time until a large ring has formed.

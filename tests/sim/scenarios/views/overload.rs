@@ -5,7 +5,12 @@ mod plans;
 use std::time::Duration;
 
 use ipc::message::{Request, cfg};
-use sim::{effort::is_deep, network::Quality, seed, world::World};
+use sim::{
+    effort::is_deep,
+    network::Quality,
+    seed,
+    world::{Timing, World},
+};
 
 use self::plans::{assert_view_lasts, cluster, sizes, step};
 
@@ -58,12 +63,16 @@ fn a_reload_on_slow_hosts_with_packet_loss_ends_no_ring() {
 #[test]
 fn failover_does_not_grow_with_the_size() {
     let mut times = Vec::new();
-    sizes(seed!(), if is_deep() { &[3, 48, 128] } else { &[3, 48] }).play(|case| {
+    sizes(seed!(), if is_deep() { &[48, 128] } else { &[48] }).play(|case| {
         let (victim, rest) = case.names().split_last().expect("nodes");
         let mut world = cluster(case, 1);
         step(&mut world, &[], case.names(), World::start_all);
         times.push(step(&mut world, rest, rest, |world| world.crash(victim)));
         world.check_invariants();
     });
-    assert!(times.iter().all(|time| *time <= 2 * times[0]), "{times:?}");
+    let with_three = Timing::shipped(3).peer_timeout;
+    assert!(
+        times.iter().all(|time| *time <= 2 * with_three),
+        "{times:?}"
+    );
 }

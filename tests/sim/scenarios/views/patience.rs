@@ -121,7 +121,7 @@ fn a_node_stays_a_member_until_the_peer_timeout() {
 
 #[test]
 fn a_lease_expires_during_the_wait_for_a_silent_node_and_not_after_it() {
-    for timing in timings().into_iter().chain([Timing::of_daemon(3)]) {
+    for timing in timings().into_iter().chain([Timing::fast(3)]) {
         for (is_deaf, is_mute) in [(true, true), (true, false), (false, true)] {
             let mut world = cluster(seed!(), timing);
             for other in REST {

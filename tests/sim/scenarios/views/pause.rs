@@ -196,7 +196,7 @@ fn a_pause_changes_no_ring_however_long_a_steady_sender_has_kept_the_token() {
             world.run_for(INTERVAL);
             send(&mut world, 2 * case.round);
             let before = world.rings_told();
-            let pause = Timing::of_daemon(case.nodes)
+            let pause = Timing::fast(case.nodes)
                 .token_timeout
                 .min(Duration::from_secs(1))
                 * 9

@@ -84,7 +84,7 @@ fn the_preferred_half_wins_an_even_split() {
         (4, 3, &["b", "c"], &["a", "d"]),
     ];
     for (nodes, preferred, winners, losers) in cases {
-        for timing in [Timing::of_daemon(nodes), Timing::compatible(seconds(3))] {
+        for timing in [Timing::fast(nodes), Timing::compatible(seconds(3))] {
             let preferred = NodeId::new(preferred);
             let mut world = cluster(
                 seed!(),
@@ -115,7 +115,7 @@ fn the_half_that_reaches_the_arbiter_wins_although_it_is_not_preferred() {
 
 #[test]
 fn a_node_that_hears_nothing_does_not_win_although_it_is_preferred() {
-    let timings = [Timing::of_daemon(2), Timing::compatible(seconds(3))];
+    let timings = [Timing::fast(2), Timing::compatible(seconds(3))];
     for value in 0..72 {
         let arbiters = [&[0][..], &[0, 1, 2]][value / 2 % 2];
         let options = Options {

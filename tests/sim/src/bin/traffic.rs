@@ -42,15 +42,13 @@ fn main() {
 impl Traffic {
     fn run(&self) {
         let options = Options {
-            timing: Timing::of_daemon(self.nodes),
+            timing: Timing::shipped(self.nodes),
             protection: Protection::Aes256Gcm(ClusterKey(vec![42; 128].into())),
             quality: Quality {
                 delay: Duration::from_micros(50),
                 loss: self.loss,
                 ..Quality::default()
             },
-            window_size: 512,
-            max_messages: 256,
             ..Options::default()
         };
         let names = &["a", "b", "c", "d", "e", "f", "g", "h"][..self.nodes];

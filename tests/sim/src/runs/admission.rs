@@ -35,12 +35,9 @@ pub struct Coverage {
 pub fn run(seed: Seed) -> Result<Coverage, String> {
     let mut dice = Rng::new(!seed.value);
     let count = *dice.pick(&[3, 3, 4, 4, 4, 5, 5, 5, 5, 7]);
-    // Short timeouts make a run cheaper, and reach the same states.
-    let timing = match dice.below(100) {
-        0..3 => Timing::of_daemon(count),
-        3..13 => Timing::compatible(Duration::from_millis(400)),
-        _ => Timing::for_token(Duration::from_millis(400)),
-    };
+    let short = *dice.pick(&[Timing::compatible, Timing::for_token]);
+    let timing =
+        Timing::shipped_for(seed.value, count).unwrap_or_else(|| short(Duration::from_millis(400)));
     let options = Options {
         timing,
         groups: Vec::new(),

@@ -15,15 +15,14 @@ use crate::{
 
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
-/// The defaults of `corosync.toml` for this many nodes with these arbiters. Clocks drift by up to
-/// 0.7 %.
+/// So many nodes with these arbiters and short timeouts. Clocks drift by up to 0.7 %.
 pub fn options(nodes: usize, arbiters: &[usize]) -> Options {
     let device = votes::DeviceOptions {
         votes: Some(1),
         ..Default::default()
     };
     Options {
-        timing: Timing::of_daemon(nodes),
+        timing: Timing::fast(nodes),
         quorum: Some(votes::Options {
             device: Some(device),
             ..Default::default()
@@ -40,7 +39,7 @@ pub fn cluster(seed: Seed, nodes: usize, options: Options) -> World {
     let mut world = World::with_options(seed, NAMES[..nodes].iter().copied(), options);
     (0..ArbiterMachines::COUNT).for_each(|arbiter| world.start_arbiter(arbiter));
     world.start_all();
-    world.run_for(Duration::from_secs(6));
+    world.run_for(world.options.timing.scale(Duration::from_secs(6)));
     world.run_until_quorate(&NAMES[..nodes], Duration::from_secs(10));
     world
 }
@@ -95,6 +94,9 @@ pub fn run(seed: Seed) {
     let nodes = [2, 2, 4, 2, 3][(value % 5) as usize];
     let lists: [&[usize]; 4] = [&[0], &[0, 1, 2], &[3], &[1, 2, 3]];
     let mut options = options(nodes, lists[(value / 5 % 2) as usize]);
+    let timing = Timing::shipped_for(value, nodes).unwrap_or(options.timing);
+    options.timing = timing;
+    let scaled = |ms| timing.scale(Duration::from_millis(ms));
     if nodes == 3 {
         // Any single node can win.
         options
@@ -149,7 +151,7 @@ pub fn run(seed: Seed) {
             }
             9 | 10 => world.start_arbiter(arbiter),
             11 => world.stop_arbiter(arbiter),
-            12 => world.pause_node(node, dice.duration(Duration::ZERO..Duration::from_secs(7))),
+            12 => world.pause_node(node, dice.duration(Duration::ZERO..scaled(7_000))),
             13 => {
                 // Nodes that restart later have the new file, too.
                 world.options.arbiters = lists[dice.index(lists.len())].to_vec();
@@ -166,7 +168,7 @@ pub fn run(seed: Seed) {
             }
         }
         let longest = [300, 2_000, 7_000][dice.index(3)];
-        world.run_for(dice.duration(Duration::ZERO..Duration::from_millis(longest)));
+        world.run_for(dice.duration(Duration::ZERO..scaled(longest)));
     }
     world.check_invariants();
 
@@ -175,12 +177,12 @@ pub fn run(seed: Seed) {
     world.arbiters.network.heal(Quality::default());
     (0..ArbiterMachines::COUNT).for_each(|arbiter| world.start_arbiter(arbiter));
     // The last fault may be about to break the ring. A node that it evicts would miss the reload.
-    world.run_for(Duration::from_secs(2));
+    world.run_for(scaled(2_000));
     world.run_until_quorate(&NAMES[..nodes], Duration::from_secs(120));
     world.run_until_operational();
     world.run_for(Duration::from_secs(1));
     world.operate("a", Request::Cfg(cfg::Request::ReloadConfig));
-    world.run_for(Duration::from_secs(11));
+    world.run_for(scaled(11_000));
     let (left, right) = NAMES[..nodes].split_at(nodes.div_ceil(2));
     world.cut(left.iter().copied(), right.iter().copied());
     fail_over(&mut world, left);

@@ -78,7 +78,17 @@ pub struct Figures {
 impl Trial {
     /// Runs the trial.
     pub fn run(&self, seed: Seed) -> Figures {
-        let mut world = calm_cluster(seed, self.nodes, Options::default());
+        let timing = Timing::migrated(self.nodes);
+        let crash_notifiers = self.degradation.is_of_the_disk();
+        let mut world = calm_cluster_with(
+            seed,
+            self.nodes,
+            Options {
+                timing,
+                crash_notifiers,
+                ..Options::default()
+            },
+        );
         let mut dice = world.dice();
         world.plan(
             self.degradation
@@ -330,18 +340,26 @@ fn ring_size(world: &World, node: usize) -> usize {
         .map_or(0, |(_, members)| members.len())
 }
 
-/// An idle quorate cluster, with the daemon's settings and the options of `more`.
+/// An idle quorate cluster, with short timeouts and the options of `more`.
 pub fn calm_cluster(seed: Seed, nodes: usize, more: Options) -> World {
+    calm_cluster_with(
+        seed,
+        nodes,
+        Options {
+            timing: Timing::fast(nodes),
+            ..more
+        },
+    )
+}
+
+fn calm_cluster_with(seed: Seed, nodes: usize, more: Options) -> World {
     let quality = Quality {
         delay: Duration::from_micros(100),
         jitter: Duration::from_micros(10),
         ..Quality::default()
     };
     let options = Options {
-        timing: Timing::of_daemon(nodes),
         quality,
-        window_size: 512,
-        max_messages: 256,
         accelerated: false,
         quorum: Some(votes::Options::default()),
         ..more

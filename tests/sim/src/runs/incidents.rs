@@ -41,7 +41,7 @@ pub struct Tally {
 pub fn play(seeds: impl IntoIterator<Item = u64>, diagnose: &dyn Fn(&Facts) -> Diagnosis) -> Tally {
     let mut tally = Tally::default();
     for seed in seeds {
-        tally.play(seed, Plan::draw(&mut Rng::new(seed)), diagnose);
+        tally.play(seed, Plan::draw(seed), diagnose);
     }
     tally
 }

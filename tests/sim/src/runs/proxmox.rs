@@ -87,11 +87,11 @@ impl Round {
             options.arbiters.clear();
         }
         if seed % 8 < 4 {
-            let token = Duration::from_millis(3_000 + 125 * (nodes as u64 - 2));
-            options.timing = Timing::compatible(token);
+            options.timing = Timing::of_file(
+                nodes,
+                "failure_detection = 'compatible'\ntoken_coefficient = 125",
+            );
         }
-        options.window_size = 512;
-        options.max_messages = 256;
         options.groups.clear();
         options.proxmox_hosts = nodes;
         let timeouts = [

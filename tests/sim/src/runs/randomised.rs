@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, ops::AddAssign, time::Duration};
 use protocol::{
     Instant, RingSeq,
     crypto::{ClusterKey, Protection},
-    links::{FailureDetection, LinkId, LinkMode, LinkSettings},
+    links::{LinkId, LinkMode, LinkSettings},
 };
 
 use crate::{
@@ -113,6 +113,15 @@ impl Plan {
             options.groups.truncate(1);
             options.quality.delay = options.quality.delay.max(Duration::from_millis(1));
         }
+        let shipped = Timing::shipped_for(seed, nodes);
+        if let Some(timing) = shipped {
+            let ring = crate::world::default_ring();
+            options.timing = timing;
+            options.window_size = ring.window_size;
+            options.max_messages = ring.max_messages;
+            options.idle_rotations = ring.seqno_unchanged_const;
+            options.accelerated = ring.accelerated;
+        }
         let late = (0..nodes).map(|_| rng.chance(100)).collect();
         let ring_seq = match rng.below(10) {
             0 => (1 << 16) - 40 + rng.below(40),
@@ -121,7 +130,7 @@ impl Plan {
         };
         let sealed = !matches!(options.protection, Protection::Cleartext);
         let foreign = sealed && rng.chance(500);
-        let (token, netmtu) = (options.timing.token_timeout, options.netmtu);
+        let (token, netmtu) = (options.timing.peer_timeout, options.netmtu);
         let scope = Scope {
             nodes,
             token,
@@ -133,10 +142,9 @@ impl Plan {
         let deaf = deaf(&mut rng, nodes);
         options.quorum = quorum(seed);
         options.crash_notifiers = seed.is_multiple_of(3);
-        if seed % 7 == 2 {
+        if seed % 7 == 2 && shipped.is_none() {
             let timing = &mut options.timing;
             timing.peer_timeout = timing.peer_timeout.max(timing.token_timeout * 2);
-            timing.detection = FailureDetection::Compatible;
         }
         let (mut degraded, mut degraded_for) = (None, Duration::ZERO);
         if case.degraded && seed % 4 == 1 {

@@ -24,7 +24,7 @@ use crate::{
     network::Quality,
     node::WallClock,
     rng::Rng,
-    world::{ArbiterMachines, Options, Seed, World},
+    world::{ArbiterMachines, Options, Seed, Timing, World},
 };
 
 /// Where the votes come from.
@@ -89,7 +89,7 @@ pub fn play(seed: u64, clocks: Clocks) -> Result<Run, String> {
         _ => (Shape::Changing, [3, 3, 3, 4, 3]),
     };
     let nodes = sizes[(seed % 5) as usize];
-    let mut run = Run::new(seed, shape, nodes);
+    let mut run = Run::with_timing(seed, shape, nodes, Timing::shipped_for(seed, nodes));
     if clocks == Clocks::Right {
         run.set_clocks_right();
     }
@@ -229,6 +229,12 @@ pub fn lost_reservation() {
 impl Run {
     /// A cluster that has just started, without clients.
     pub fn new(seed: u64, shape: Shape, nodes: usize) -> Self {
+        Self::with_timing(seed, shape, nodes, None)
+    }
+
+    /// The same. Without `shipped` timeouts, it has short ones.
+    fn with_timing(seed: u64, shape: Shape, nodes: usize, shipped: Option<Timing>) -> Self {
+        let timing = shipped.unwrap_or_default();
         let repeat =
             format!("FROM={seed} SEEDS=1 cargo test --workspace --test simulator sessions::random");
         let options = Options {
@@ -238,6 +244,7 @@ impl Run {
                 last_man_standing_window: Some(Duration::from_secs(2)),
                 ..votes::Options::default()
             }),
+            timing,
             groups: Vec::new(),
             crash_notifiers: seed.is_multiple_of(2),
             ..Options::default()
@@ -264,11 +271,18 @@ impl Run {
                 let options = Options {
                     groups,
                     crash_notifiers,
+                    timing,
                     ..arbitration::options(nodes, arbiters)
                 };
                 arbitration::cluster(seed, nodes, options)
             }
-            Shape::Changing => voters::cluster(seed, nodes, options),
+            Shape::Changing => {
+                let mut file = crate::administration::Plan::of(nodes, &[]).file;
+                if shipped.is_some() {
+                    file.token_tenths = 0;
+                }
+                voters::cluster(seed, file, options)
+            }
         };
         // While the disks last, tokens must grow without the help of a clock.
         for node in 0..world.nodes().len() {
@@ -372,6 +386,12 @@ impl Run {
     fn run_a_while(&mut self) {
         let longest = Duration::from_millis(*self.rng.pick(&[3, 300, 1500, 2500, 9000]));
         let time = self.rng.duration(longest / 3..longest);
+        // The waits around the peer timeout follow it.
+        let time = if (1..3).contains(&longest.as_secs()) {
+            self.world.options.timing.scale(time)
+        } else {
+            time
+        };
         self.run_for(time);
     }
 
@@ -398,9 +418,10 @@ impl Run {
         if self.shape == Shape::Arbiter {
             self.strike_arbiter(node);
         }
-        let pause = self
-            .rng
-            .duration(Duration::from_millis(100)..Duration::from_secs(9));
+        let pause = self.rng.duration(
+            Duration::from_millis(100)
+                ..Duration::from_secs(8) + self.world.options.timing.peer_timeout,
+        );
         let kind = self.rng.index(17);
         self.world
             .tell(|| format!("fault {kind}: node index {node}, client {index}, {pause:?}"));

@@ -161,14 +161,13 @@ impl Case {
         )
     }
 
-    /// A cluster with all nodes off, and with the timers and limits that the daemon has by default.
+    /// A cluster with all nodes off. A large one has the shipped timeouts, because it is too busy for
+    /// short ones.
     pub fn daemons(&self, options: Options) -> World {
-        let mut world = self.off(Options {
-            window_size: 512,
-            max_messages: 256,
-            ..options
-        });
-        world.options.timing = Timing::of_daemon(self.nodes);
+        let mut world = self.off(options);
+        if self.nodes > 16 {
+            world.options.timing = Timing::shipped(self.nodes);
+        }
         world
     }
 
@@ -202,8 +201,7 @@ impl Case {
     /// The timers for this number of nodes. The token timeout grows with it, as in
     /// corosync.conf(5).
     pub fn timing(&self) -> Timing {
-        let above_two = u32::try_from(self.nodes.saturating_sub(2)).expect("few nodes");
-        Timing::for_token(Duration::from_millis(1000) + above_two * TOKEN_COEFFICIENT)
+        Timing::fast(self.nodes)
     }
 
     /// Whether a ring must survive this loss without a change.
@@ -228,8 +226,6 @@ impl Case {
     }
 }
 
-/// Added to the token timeout for each node above two; the default of `token_coefficient`.
-const TOKEN_COEFFICIENT: Duration = Duration::from_millis(125);
 /// Node names for the largest scenario.
 pub const NAMES: [&str; 128] = [
     "a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l", "m", "n", "o", "p", "q", "r", "s",

@@ -15,7 +15,7 @@ const STEP: Duration = Duration::from_micros(20);
 fn wide(case: &Case) -> Rings {
     let case = case
         .clone()
-        .tweak(|_, settings| (settings.window_size, settings.max_messages) = (512, 256));
+        .tweak(|_, settings| sim::world::set_default_window(settings));
     Rings::formed(&case)
 }
 

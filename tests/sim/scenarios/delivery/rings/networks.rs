@@ -13,8 +13,7 @@ use super::{FRAME_BYTES, ms, saturate};
 
 /// A ring with the daemon's default window, on a network with this one-way delay and loss.
 fn ring(nodes: u32, delay: Duration, loss: u32) -> Rings {
-    let case = Case::of(nodes)
-        .tweak(|_, settings| (settings.window_size, settings.max_messages) = (512, 256));
+    let case = Case::of(nodes).tweak(|_, settings| sim::world::set_default_window(settings));
     let mut rings = Rings::formed(&case);
     rings.network().set_base(Quality {
         delay,

@@ -98,10 +98,10 @@ pub(crate) fn a_rotation_outlasts_the_token_timeout() {
         let mut world = cluster(case, 1);
         step(&mut world, &[], case.names(), World::start_all);
         world.quality(Quality {
-            delay: world.options.timing.token_timeout * 3 / 2 / 32,
+            delay: world.options.timing.peer_timeout * 3 / 2 / 32,
             ..Quality::default()
         });
-        assert_view_lasts(&mut world, Duration::from_secs(20));
+        assert_view_lasts(&mut world, Duration::from_secs(60));
         world.check_invariants();
     });
 }

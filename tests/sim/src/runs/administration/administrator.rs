@@ -138,6 +138,10 @@ impl Administrator {
         self.wait((self.start + at).since(self.world.now()));
     }
 
+    pub(super) fn scaled(&self, time: Duration) -> Duration {
+        self.world.options.timing.scale(time)
+    }
+
     pub(super) fn wait(&mut self, time: Duration) {
         self.wait_for(time, |_| false);
     }
@@ -487,8 +491,8 @@ impl Administrator {
     pub(super) fn force(&mut self, on: usize, by: ForceBy) -> &'static str {
         let start = self.world.now();
         self.world.cancel_cuts();
-        self.world.hold_faults(start + FORCE_MAX * 5);
-        self.wait_for(FORCE_MAX, |this| this.is_whole(on));
+        self.world.hold_faults(start + self.scaled(FORCE_MAX) * 5);
+        self.wait_for(self.scaled(FORCE_MAX), |this| this.is_whole(on));
         let members = self.members(on);
         let result = if !self.is_whole(on) {
             "not possible"
@@ -537,11 +541,14 @@ impl Administrator {
             };
             self.owes_reload |= is_removal && (0..MACHINES).any(has_no_rank);
             let report = |this: &Self| this.issued.last().and_then(|last| last.report);
-            self.wait_for(FORCE_MAX * 2, |this| !is_removal || report(this).is_some());
+            self.wait_for(self.scaled(FORCE_MAX) * 2, |this| {
+                !is_removal || report(this).is_some()
+            });
             let has_votes = members.iter().all(|member| self.has_votes(*member));
             if is_removal && report(self) == Some(Report::Applied) {
-                let is_quorate =
-                    self.wait_for(FORCE_MAX, |this| this.world.quorate_in(on).is_some());
+                let is_quorate = self.wait_for(self.scaled(FORCE_MAX), |this| {
+                    this.world.quorate_in(on).is_some()
+                });
                 if !is_quorate && has_votes && self.members(on) == members {
                     self.fail("force restores quorum", self.describe());
                 }
@@ -549,7 +556,9 @@ impl Administrator {
             // The members may restart before the other machines are switched on.
             self.world
                 .command(on, api::Command::ForceQuorum { permanent: true });
-            if self.wait_for(FORCE_MAX, |this| this.world.quorate_in(on).is_some()) {
+            if self.wait_for(self.scaled(FORCE_MAX), |this| {
+                this.world.quorate_in(on).is_some()
+            }) {
                 self.wait(Duration::from_millis(200));
                 "applied"
             } else if !has_votes {

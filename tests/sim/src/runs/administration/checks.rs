@@ -75,8 +75,8 @@ impl Administrator {
                 );
             }
         }
-        if self.watch.last.since(self.world.machines.last_fault) > NOTICED
-            && now.since(self.watch.last) > NOTICED
+        if self.watch.last.since(self.world.machines.last_fault) > self.scaled(NOTICED)
+            && now.since(self.watch.last) > self.scaled(NOTICED)
         {
             self.watch.last = Instant::ZERO;
             self.fail(

@@ -9,6 +9,7 @@ use crate::{
     case::Case,
     files::{ConfigFile, MACHINES, Tie},
     rng::Rng,
+    world::Timing,
     world::{Cut, Fault, Stage},
 };
 
@@ -148,6 +149,9 @@ impl Plan {
         plan.file.last_man_standing = rng.chance(100);
         plan.disk_max = Duration::from_millis(*rng.pick(&[1, 3, 30]));
         plan.loss = *rng.pick(&[0, 0, 0, 10]);
+        if Timing::shipped_for(seed, drawn).is_some() {
+            plan.file.token_tenths = 0;
+        }
         // Each run has only some kinds of steps, so that these meet more often (Groce et al. 2012,
         // "Swarm Testing").
         let kinds = some(&mut rng, &KINDS);
@@ -155,6 +159,7 @@ impl Plan {
         let mut draw = Draw {
             rng,
             faults,
+            timing: plan.file.timing(),
             at: Duration::ZERO,
             steps: Vec::new(),
         };
@@ -215,6 +220,7 @@ enum Kind {
 struct Draw {
     rng: Rng,
     faults: Vec<Fault>,
+    timing: Timing,
     at: Duration,
     steps: Vec<(Duration, Step)>,
 }
@@ -231,7 +237,7 @@ impl Draw {
             Kind::RemoveDead => {
                 let lasts = self.lasts() + Duration::from_secs(3);
                 self.push(Step::Fault(other, Fault::PowerCut, lasts));
-                self.at += Duration::from_secs(2);
+                self.at += self.timing.scale(Duration::from_secs(2));
                 Step::Run(on, Command::Change(Change::Remove(other)))
             }
             Kind::Replace => {
@@ -290,11 +296,13 @@ impl Draw {
             skips: u8::try_from(nodes - 1).expect("few nodes"),
             after: Duration::from_micros(self.rng.below(2000 * nodes as u64)),
             fault: Fault::Partition(1 << self.rng.index(nodes) | 1 << self.rng.index(nodes)),
-            lasts: Duration::from_millis(self.rng.range(4000..12_000)),
+            lasts: self
+                .timing
+                .scale(Duration::from_millis(self.rng.range(4000..12_000))),
         };
         self.push(Step::Cut(cut));
         self.action(kind);
-        self.at += Duration::from_secs(3);
+        self.at += self.timing.scale(Duration::from_secs(3));
     }
 
     fn setting(&mut self) -> Change {
@@ -354,13 +362,19 @@ impl Draw {
     /// Less than the token timeout, a few changes of the ring, or most of the run.
     fn lasts(&mut self) -> Duration {
         let most = *self.rng.pick(&[500, 5000, 5000, 15_000]);
-        Duration::from_millis(self.rng.range(most / 5..most))
+        self.timing
+            .scale(Duration::from_millis(self.rng.range(most / 5..most)))
     }
 
     /// Into the last step, or past the changes of the ring that it has caused.
     fn wait(&mut self) {
         let most = *self.rng.pick(&[20, 500, 3000, 4000]);
-        self.at += Duration::from_millis(self.rng.range(most / 4..most));
+        let time = Duration::from_millis(self.rng.range(most / 4..most));
+        self.at += if most > 1_000 {
+            self.timing.scale(time)
+        } else {
+            time
+        };
     }
 
     fn push(&mut self, step: Step) {

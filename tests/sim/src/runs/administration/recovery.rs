@@ -38,10 +38,10 @@ impl Administrator {
             .all
             .iter_mut()
             .for_each(|machine| machine.files.is_full = false);
-        let end = self.world.now() + RECOVERY_MAX;
+        let end = self.world.now() + self.scaled(RECOVERY_MAX);
         loop {
             (0..MACHINES).for_each(|machine| self.world.boot(machine));
-            if self.rests_within(ROUND) {
+            if self.rests_within(self.scaled(ROUND)) {
                 break;
             }
             if self.world.now() >= end {
@@ -61,7 +61,10 @@ impl Administrator {
         let Some((on, file)) = self.leader() else {
             return;
         };
-        self.run(on, Command::Change(Change::Token(file.token_tenths + 1)));
+        self.run(
+            on,
+            Command::Change(Change::Token(file.token_tenths.max(9) + 1)),
+        );
         self.require_rest("after one more change");
         if self
             .issued

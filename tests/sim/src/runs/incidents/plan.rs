@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use api::NetworkFault;
 use diagnosis::Nodes;
 
-use crate::rng::Rng;
+use crate::{rng::Rng, world::Timing};
 
 /// When the first fault begins.
 pub(super) const START: i64 = 6_000;
@@ -26,8 +26,8 @@ pub struct Plan {
     pub nodes: u32,
     /// The number of links.
     pub links: u8,
-    /// The failure timeout.
-    pub timeout: i64,
+    /// The timeouts.
+    pub timing: Timing,
     /// The cluster has a quorum device.
     pub has_device: bool,
     /// Crashes are announced by crash notices.
@@ -171,7 +171,7 @@ impl Plan {
             name: "none",
             nodes,
             links: 1,
-            timeout: 1_000,
+            timing: Timing::fast(nodes as usize),
             has_device: false,
             has_notifiers: true,
             is_busy: false,
@@ -182,7 +182,8 @@ impl Plan {
 
     /// Draws a cluster and an incident. A fifth of them have two faults, and a third have clocks
     /// that are wrong or jump.
-    pub fn draw(rng: &mut Rng) -> Self {
+    pub fn draw(seed: u64) -> Self {
+        let rng = &mut Rng::new(seed);
         let name = if rng.chance(170) {
             "two faults"
         } else {
@@ -195,6 +196,7 @@ impl Plan {
             is_busy: rng.chance(250),
             ..Self::healthy(*rng.pick(&[2, 2, 3, 3, 3, 3, 4, 5]))
         };
+        plan.timing = Timing::shipped_for(seed, plan.nodes as usize).unwrap_or(plan.timing);
         if name == "two faults" {
             let kinds = &KINDS[1..KINDS.len() - 3];
             let (first, second) = (
@@ -278,8 +280,13 @@ impl Plan {
             real().any(|fault| matches!(fault.kind, FaultKind::Loss(_) | FaultKind::Mtu(_)));
         [
             during - 2 * TICK,
-            self.end().max(during) + if is_measured { 20_000 } else { 7_000 },
+            self.end().max(during) + self.extra_ms() + if is_measured { 20_000 } else { 7_000 },
         ]
+    }
+
+    /// By how much the peer timeout exceeds the second for which the lengths of faults are given.
+    pub(super) fn extra_ms(&self) -> i64 {
+        (api::milliseconds(self.timing.peer_timeout).cast_signed() - 1_000) / TICK * TICK
     }
 
     fn end(&self) -> i64 {
@@ -296,12 +303,13 @@ impl Plan {
 
     fn faults_of(&mut self, rng: &mut Rng, kinds: &[&str], start: i64) -> Vec<Fault> {
         use FaultKind as Kind;
+        let extra = self.extra_ms();
         let (node, all) = (self.node(rng), 1..=self.nodes);
         let others: Vec<u32> = all.clone().filter(|other| *other != node).collect();
         let (other, lasts, long) = (
             *rng.pick(&others),
-            time(rng, 7_000, 14_000),
-            time(rng, 25_000, 30_000),
+            time(rng, 7_000, 14_000) + extra,
+            time(rng, 25_000, 30_000) + extra,
         );
         let from = |one: &[u32], others: &[u32]| -> Paths {
             one.iter()
@@ -325,7 +333,7 @@ impl Plan {
             for left in (0..3 + rng.below(3)).rev() {
                 let end = start
                     + if left == 0 {
-                        6_000
+                        6_000 + extra
                     } else {
                         time(rng, least, most)
                     };
@@ -380,7 +388,9 @@ impl Plan {
                 )
             }
             "one-way cut" => on(Kind::Cut, rng.pick(&one_way).clone(), lasts),
-            "flapping" => return repeat(rng, on(Kind::Cut, cable, 0), 1_600, 5_000),
+            "flapping" => {
+                return repeat(rng, on(Kind::Cut, cable, 0), 1_600 + extra, 5_000 + extra);
+            }
             "packet loss" => {
                 let paths = rng
                     .pick(&[
@@ -440,7 +450,7 @@ impl Plan {
                 let fenced = Fault::new(
                     Kind::PowerLoss,
                     [node],
-                    start + time(rng, 3_000, 8_000),
+                    start + time(rng, 3_000, 8_000) + extra,
                     lasts,
                 );
                 return vec![on(Kind::Cut, cable, lasts), fenced];

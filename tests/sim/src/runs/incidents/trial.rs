@@ -17,7 +17,7 @@ use crate::{
     history::End,
     schedule::Trouble,
     workload::{Sizes, Workload},
-    world::{Options, Seed, Timing, World},
+    world::{Options, Seed, World},
 };
 
 /// A plan that is being played.
@@ -86,7 +86,7 @@ impl Trial {
             .iter()
             .any(|fault| fault.kind == FaultKind::WrongKey);
         let options = Options {
-            timing: Timing::of_token(plan.nodes as usize, duration(plan.timeout)),
+            timing: plan.timing,
             protection: if needs_key {
                 Protection::Aes256Gcm(ClusterKey(vec![42; 128].into()))
             } else {

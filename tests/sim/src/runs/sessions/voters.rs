@@ -5,16 +5,14 @@ use std::time::Duration;
 use api::Command;
 
 use crate::{
-    administration::Plan,
     files::{self, ConfigFile, Files},
     world::{Options, Seed, World},
 };
 
 use super::{NAMES, Run};
 
-/// Five machines, of which the first `nodes` are a cluster.
-pub(super) fn cluster(seed: Seed, nodes: usize, options: Options) -> World {
-    let file = Plan::of(nodes, &[]).file;
+/// Five machines, of which those in `file` are a cluster.
+pub(super) fn cluster(seed: Seed, file: ConfigFile, options: Options) -> World {
     let mut world = World::with_options(
         seed,
         NAMES,
