@@ -9,6 +9,8 @@ mod membership;
 mod ordering;
 #[path = "../scenarios/views/overload/plans.rs"]
 mod overload;
+#[path = "../scenarios/clients/pacemaker/plans.rs"]
+mod pacemaker;
 #[path = "../scenarios/clients/proxmox/plans.rs"]
 mod proxmox;
 mod reach;
@@ -18,8 +20,8 @@ mod services;
 use std::time::Duration;
 
 pub(crate) use self::{
-    administration::*, links::*, membership::*, ordering::*, overload::*, proxmox::*, reach::*,
-    recovery::*, services::*,
+    administration::*, links::*, membership::*, ordering::*, overload::*, pacemaker::*, proxmox::*,
+    reach::*, recovery::*, services::*,
 };
 
 fn ms(ms: u64) -> Duration {

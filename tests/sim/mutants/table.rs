@@ -31,6 +31,14 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::LastMessagesAtOnce => scenario!(a_ring_ends_before_the_lease),
         M::EvictedMergesAtOnce => scenario!(an_evicted_sender_resumes),
         M::SecondJoinAccepted => scenario!(a_client_joins_again_after_its_leave),
+        M::EvictedNodeRejoins => scenario!(a_cut_ends_just_after_the_eviction),
+        M::FencerNotDelayed => scenario!(a_node_stays_cut_off),
+        M::SbdReassuredAfterPause => scenario!(a_daemon_is_paused_and_stays_cut_off),
+        M::PauseCountsAsSilence => scenario!(all_machines_pause_and_resume_in_turn),
+        M::StragglersEvicted => scenario!(one_port_of_a_dead_switch_returns_late),
+        M::CrashNoticeUnderPacemaker => scenario!(a_daemon_crashes_and_is_restarted),
+        M::ControllerHearsLeaseGap => scenario!(a_lease_expires_before_the_next_view),
+        M::RejoinBeforeRead => scenario!(a_busy_controller_is_evicted),
         M::OneVisitStability | M::DuplicateTokenCounts | M::AruRaisedByOthers => {
             scenario!(what_counts_as_held_by_all_is_held_by_all)
         }

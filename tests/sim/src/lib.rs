@@ -17,6 +17,6 @@ pub mod world;
 pub use parts::{client, disk, network, node, payload, selective, workload};
 pub use record::{digest, history, points, ring_history};
 pub use runs::{
-    administration, admission, arbitration, availability, case, effort, faults, incidents, proxmox,
-    randomised, schedule, sessions, shrink,
+    administration, admission, arbitration, availability, case, effort, faults, incidents,
+    pacemaker, proxmox, randomised, schedule, sessions, shrink,
 };

@@ -8,6 +8,7 @@ pub mod case;
 pub mod effort;
 pub mod faults;
 pub mod incidents;
+pub mod pacemaker;
 pub mod proxmox;
 pub mod randomised;
 pub mod schedule;

@@ -344,6 +344,8 @@ pub struct World {
     clients_made: u64,
     sessions: connections::SessionConnections,
     programs: programs::Programs,
+    /// The nodes whose daemon has exited because it was evicted under diskless sbd.
+    pub evicted: std::collections::BTreeSet<usize>,
     /// One for each link.
     networks: Vec<Network>,
     arrivals: Vec<Arrival>,
@@ -414,6 +416,7 @@ impl World {
             clients_made: 0,
             sessions: connections::SessionConnections::default(),
             programs: programs::Programs::default(),
+            evicted: Default::default(),
             networks,
             arrivals: Vec::new(),
             outgoing: Vec::new(),
@@ -616,9 +619,10 @@ impl World {
 
     /// Ends a node at once. Its clients lose their connections.
     pub fn stop(&mut self, index: usize, end: End) {
-        if self.nodes[index].executive.is_none() {
+        let Some(executive) = &self.nodes[index].executive else {
             return;
-        }
+        };
+        let allows_notice = executive.inspect().allows_crash_notice();
         self.log(index, || format!("ends: {end:?}"));
         if end == End::Left && self.nodes[index].disk_free <= self.now + Duration::from_secs(1) {
             // The daemon waits so long for its last writes.
@@ -631,7 +635,7 @@ impl World {
         self.history.begin_step(self.now);
         self.history.node_ended(index, end);
         let notice = std::mem::take(&mut self.nodes[index].crash_notice);
-        if end == End::Crashed {
+        if end == End::Crashed && allows_notice {
             self.send_crash_notice(index, &notice);
         }
         for client in self

@@ -109,6 +109,19 @@ impl TimedFault {
         vec![first, one(dice, start)]
     }
 
+    /// Reads the faults of a cluster of so many nodes.
+    ///
+    /// # Panics
+    /// If the text is malformed, or names another node.
+    pub fn parse_all(text: &str, nodes: usize) -> Vec<Self> {
+        let parse = |word: &str| {
+            let fault: Self = word.parse().unwrap_or_else(|error| panic!("{error}"));
+            assert!(fault.node < nodes, "`{word}`: this seed has {nodes} nodes");
+            fault
+        };
+        text.split_whitespace().map(parse).collect()
+    }
+
     /// Its end, from the start of the round.
     pub fn end(self) -> Duration {
         self.start + self.lasts

@@ -114,12 +114,10 @@ impl Round {
 
     /// The cluster of a seed with other faults, in their [text form](crate::faults).
     pub fn with_faults(seed: u64, faults: &str) -> Self {
-        let faults = faults
-            .split_whitespace()
-            .map(|it| it.parse().expect("a fault"));
+        let round = Self::draw(seed);
         Self {
-            faults: faults.collect(),
-            ..Self::draw(seed)
+            faults: TimedFault::parse_all(faults, round.nodes),
+            ..round
         }
     }
 

@@ -16,6 +16,7 @@ use crate::{
     invariants::{self, Violation},
     liveness::Failed,
     network::{NetworkCounts, Quality},
+    pacemaker::Stacks,
     points::Points,
     rng::Rng,
     schedule::{self, Action, DEGRADATIONS, Degradation, Scope, Timed, Trouble},
@@ -247,7 +248,13 @@ pub fn run(seed: Seed, case: &Case) -> Outcome {
     }
     let actions = plan.schedule.len() as u64;
     world.plan(plan.schedule);
-    world.run_for(case.busy() + plan.degraded_for);
+    // Half of the seeds have quorum. The checks of a degraded case expect evicted nodes to return.
+    let evictions = if world.options.quorum.is_some() && !case.degraded {
+        Stacks::accompany(&mut world, plan.nodes, case.busy())
+    } else {
+        world.run_for(case.busy() + plan.degraded_for);
+        Ok(())
+    };
     let lasts = if case.asymmetry {
         lasts_although_deaf(&mut world, &plan.deaf)
     } else {
@@ -267,6 +274,10 @@ pub fn run(seed: Seed, case: &Case) -> Outcome {
     });
     let came_to_rest = came_to_rest.and_then(|()| after::blackout(&mut world));
     let mut violations = invariants::check(&world.history);
+    violations.extend(evictions.err().map(|story| Violation {
+        property: "fencing",
+        story,
+    }));
     violations.extend(lasts.err().map(|story| Violation {
         property: "asymmetry",
         story,

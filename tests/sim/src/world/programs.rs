@@ -92,6 +92,11 @@ impl World {
         }
     }
 
+    pub(super) fn has_unread_events(&self, client: ClientId) -> bool {
+        let connection = self.programs.connections.get(&client);
+        connection.is_some_and(|it| !it.events.is_empty())
+    }
+
     fn pass_input(&mut self, client: ClientId, input: ClientInput) {
         if self.is_open(client) {
             let node = self.programs.connections[&client].node;

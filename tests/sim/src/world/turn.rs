@@ -101,6 +101,10 @@ impl World {
     }
 
     fn work(&mut self, index: usize, executive: &mut Executive, now: Instant) -> Running {
+        let readers = executive.inspect().awaited_readers(now);
+        if readers.iter().any(|client| self.has_unread_events(*client)) {
+            executive.handle(now, NodeInput::ViewUnread);
+        }
         // A node that has just started may have effects before its first input.
         if let ended @ Running::No(_) = self.carry_out(index, executive) {
             return ended;
@@ -487,11 +491,13 @@ impl World {
                 // No simulated test stops a node by a command.
                 Effect::File(FileRequest::DropCheck(_))
                 | Effect::ReopenLogs
-                | Effect::Evicted
                 | Effect::Restart
                 | Effect::RestartByAgent => {}
                 // No simulated client collects histories, and events were handled above.
                 Effect::Asked(_) | Effect::Answers(_) | Effect::Event(..) => {}
+                Effect::Evicted => {
+                    self.evicted.insert(index);
+                }
                 Effect::Leaving => {}
                 // No simulated machine is copied.
                 Effect::Killed { .. } | Effect::Cloned => return Running::No(End::Crashed),

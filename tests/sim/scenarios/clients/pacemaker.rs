@@ -1,0 +1,76 @@
+//! Pacemaker and sbd: there are never two writers, and a sick node costs only itself.
+
+mod plans;
+
+use std::{env, panic};
+
+use sim::pacemaker::Round;
+
+#[test]
+fn a_cut_ends_just_after_the_eviction() {
+    plans::a_cut_ends_just_after_the_eviction();
+}
+
+#[test]
+fn a_node_stays_cut_off() {
+    plans::a_node_stays_cut_off();
+}
+
+#[test]
+fn a_daemon_is_paused_and_stays_cut_off() {
+    plans::a_daemon_is_paused_and_stays_cut_off();
+}
+
+#[test]
+fn all_machines_pause_and_resume_in_turn() {
+    plans::all_machines_pause_and_resume_in_turn();
+}
+
+#[test]
+fn one_port_of_a_dead_switch_returns_late() {
+    plans::one_port_of_a_dead_switch_returns_late();
+}
+
+#[test]
+fn a_daemon_crashes_and_is_restarted() {
+    plans::a_daemon_crashes_and_is_restarted();
+}
+
+#[test]
+fn a_lease_expires_before_the_next_view() {
+    plans::a_lease_expires_before_the_next_view();
+}
+
+#[test]
+fn a_busy_controller_is_evicted() {
+    plans::a_busy_controller_is_evicted();
+}
+
+/// `FROM` and `SEEDS` choose the rounds, and `FAULTS` replaces their faults.
+#[test]
+fn random() {
+    let number = |name| env::var(name).ok()?.parse::<u64>().ok();
+    let from = number("FROM").unwrap_or(0);
+    let seeds = number("SEEDS").unwrap_or(20);
+    let mut with_loss = 0;
+    let mut failed = Vec::new();
+    for seed in from..from + seeds {
+        let round = env::var("FAULTS")
+            .map_or_else(|_| Round::draw(seed), |it| Round::with_faults(seed, &it));
+        match panic::catch_unwind(|| round.play()) {
+            Ok(Ok(result)) => {
+                with_loss += usize::from(!result.lost.is_empty());
+                continue;
+            }
+            Ok(Err(story)) => println!("{story}\n{round}"),
+            // The simulator has printed the command.
+            Err(_) => {}
+        }
+        failed.push(seed);
+    }
+    println!(
+        "{seeds} rounds, {} failed, {with_loss} with a reset",
+        failed.len()
+    );
+    assert_eq!(failed, [0; 0], "seeds that fail");
+}

@@ -1,0 +1,64 @@
+//! Rounds that each need one behaviour of the module `fencing`. The mutation tests run them, too.
+
+use sim::pacemaker::{Round, RoundResult};
+
+/// Seeds for three migrated nodes: with diskless sbd of 5 s, with one of 15 s, and without.
+const SHORT_SBD: u64 = 5;
+const LONG_SBD: u64 = 1;
+const NO_FENCING: u64 = 17;
+const PAIR_WITH_SHORT_SBD: u64 = 83;
+
+fn play(cluster: u64, faults: &str) -> RoundResult {
+    let round = Round::with_faults(cluster, faults);
+    round
+        .play()
+        .unwrap_or_else(|story| panic!("{story}\n{round}"))
+}
+
+pub(crate) fn a_cut_ends_just_after_the_eviction() {
+    assert_eq!(play(SHORT_SBD, "cut:3:9:0").lost, [2].into());
+}
+
+pub(crate) fn a_node_stays_cut_off() {
+    for node in 1..=3 {
+        play(SHORT_SBD, &format!("cut:{node}:30:0"));
+    }
+}
+
+/// It then waits longer for the others than they wait for it.
+pub(crate) fn a_daemon_is_paused_and_stays_cut_off() {
+    for seconds in [3.0, 4.0, 5.5, 6.5, 7.0, 7.5, 8.5] {
+        play(SHORT_SBD, &format!("stall:1:{seconds}:0 cut:1:30:0"));
+    }
+    // The next ring of a pair is installed long before the arbiter has decided on it.
+    play(PAIR_WITH_SHORT_SBD, "stall:1:5.4:0 cut:1:30:0");
+}
+
+pub(crate) fn all_machines_pause_and_resume_in_turn() {
+    for cluster in [LONG_SBD, NO_FENCING] {
+        play(cluster, "freeze:1:9:0 freeze:2:10:0 freeze:3:11.9:0");
+        play(cluster, "freeze:1:8.9:0 freeze:2:7.5:0 freeze:3:6:0");
+    }
+}
+
+pub(crate) fn one_port_of_a_dead_switch_returns_late() {
+    assert_eq!(play(LONG_SBD, "switch:1:10:0 cut:3:12:0").lost, [].into());
+}
+
+/// Its resources run all the time.
+pub(crate) fn a_daemon_crashes_and_is_restarted() {
+    assert_eq!(play(NO_FENCING, "crash:3:2:0").evictions, 0);
+}
+
+pub(crate) fn a_lease_expires_before_the_next_view() {
+    assert_eq!(play(LONG_SBD, "cut:1:9:0").lease_gaps, 0);
+}
+
+pub(crate) fn a_busy_controller_is_evicted() {
+    for seconds in [9.0, 9.25, 9.5, 9.75] {
+        assert_eq!(
+            play(NO_FENCING, &format!("stall:1:{seconds}:0")).late_reads,
+            0
+        );
+    }
+}

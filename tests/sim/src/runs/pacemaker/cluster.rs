@@ -1,0 +1,179 @@
+//! Runs the daemons, their clients and the watchdogs through the faults of a round.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use protocol::Instant;
+
+use super::{Round, Stacks};
+use crate::{
+    arbitration,
+    faults::{FaultKind, TimedFault},
+    history::End,
+    world::{World, matrix::NAMES},
+};
+
+/// The resolution of the watchdogs and of the fencers' waits.
+const STEP: Duration = Duration::from_millis(20);
+
+pub(super) struct Cluster<'a> {
+    round: &'a Round,
+    pub(super) world: World,
+    pub(super) stacks: Stacks,
+    /// The nodes that sbd has reset.
+    pub(super) resets: BTreeSet<usize>,
+    /// When each machine that was reset is up again.
+    boots_at: Vec<Instant>,
+    /// The start of the faults.
+    pub(super) start: Instant,
+    active: Vec<TimedFault>,
+}
+
+impl<'a> Cluster<'a> {
+    pub(super) fn start(round: &'a Round) -> Self {
+        let options = round.options.clone();
+        let mut world = if options.arbiters.is_empty() {
+            World::started(
+                round.repetition(),
+                NAMES[..round.nodes].iter().copied(),
+                options,
+            )
+        } else {
+            arbitration::cluster(round.repetition(), round.nodes, options)
+        };
+        let phase = world
+            .dice()
+            .duration(Duration::ZERO..Duration::from_secs(1));
+        let mut stacks = Stacks::new(round.nodes, round.watchdog.is_some());
+        stacks.are_controllers_busy = round.watchdog.is_none();
+        Self {
+            round,
+            start: world.now() + Duration::from_secs(5) + phase,
+            world,
+            stacks,
+            resets: BTreeSet::new(),
+            boots_at: vec![Instant::ZERO; round.nodes],
+            active: Vec::new(),
+        }
+    }
+
+    pub(super) fn run_until(&mut self, end: Instant) -> Result<(), String> {
+        while self.world.now() < end {
+            self.update_faults();
+            (0..self.round.nodes).for_each(|node| self.step(node));
+            self.check_fencers()?;
+            let now = self.world.now();
+            let edges = self.round.faults.iter().flat_map(|it| [it.start, it.end()]);
+            let edges = edges.map(|time| self.start + time).filter(|at| *at > now);
+            self.world
+                .run_until_news(edges.fold(now + STEP, Instant::min));
+        }
+        self.stacks.violation.take().map_or(Ok(()), Err)
+    }
+
+    /// Whether each controller has quorum with all nodes.
+    pub(super) fn is_whole(&self) -> bool {
+        self.stacks.of_node.iter().all(|stack| {
+            stack.as_ref().is_some_and(|it| {
+                it.daemon_ended.is_none()
+                    && it.view.is_quorate
+                    && it.view.members.len() == self.round.nodes
+            })
+        })
+    }
+
+    fn fault(&self, node: usize, kinds: &[FaultKind]) -> Option<TimedFault> {
+        self.active
+            .iter()
+            .copied()
+            .find(|it| it.node == node && kinds.contains(&it.kind))
+    }
+
+    fn step(&mut self, node: usize) {
+        use FaultKind::{Crash, Freeze, Power, Restart};
+        let now = self.world.now();
+        let frozen_since = self.fault(node, &[Freeze]).map(|it| self.start + it.start);
+        if frozen_since.is_none() && self.fault(node, &[Restart]).is_none() {
+            self.stacks.step(&mut self.world, node);
+        }
+        if let Some(watchdog) = self.round.watchdog
+            && let Some(stack) = &self.stacks.of_node[node]
+        {
+            let fed = stack
+                .feeds_until()
+                .min(frozen_since.unwrap_or(Instant::NEVER));
+            if fed + watchdog <= now {
+                self.world.tell(|| format!("sbd resets {node}"));
+                self.resets.insert(node);
+                self.power_off(node);
+                // `SBD_DELAY_START`.
+                self.boots_at[node] = now + 2 * watchdog;
+            }
+            // The units start no daemon while its sbd runs.
+            return;
+        }
+        let may_start =
+            self.boots_at[node] <= now && self.fault(node, &[Crash, Restart, Power]).is_none();
+        if may_start && self.world.nodes()[node].executive.is_none() {
+            self.stacks.of_node[node] = None;
+            self.world.set_powered(node, true);
+            self.world.start(node);
+        }
+    }
+
+    fn power_off(&mut self, node: usize) {
+        self.world.power_off(node);
+        self.stacks.of_node[node] = None;
+    }
+
+    /// After twice the watchdog's timeout, a side that has quorum starts the victim's resources.
+    fn check_fencers(&self) -> Result<(), String> {
+        let Some(watchdog) = self.round.watchdog else {
+            return Ok(());
+        };
+        for eviction in &self.stacks.evictions {
+            if eviction
+                .wait_began
+                .is_some_and(|at| at + 2 * watchdog <= self.world.now())
+                && self.stacks.get(eviction.victim).is_some()
+                && self.stacks.get(eviction.witness).is_some()
+                && self.world.quorate_in(eviction.witness.0).is_some()
+            {
+                return Err(format!(
+                    "two writers: the victim still runs after {eviction:?}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn update_faults(&mut self) {
+        let now = self.world.now();
+        let mut active = self.round.faults.clone();
+        active.retain(|fault| self.start <= now && fault.is_active(now.since(self.start)));
+        let before = std::mem::replace(&mut self.active, active.clone());
+        if before == active {
+            return;
+        }
+        self.world.tell(|| format!("faults: {active:?}"));
+        self.world.heal();
+        self.world.fix_disks();
+        for fault in active {
+            let node = fault.node;
+            fault.disturb(&mut self.world);
+            match fault.kind {
+                FaultKind::Disk => self.world.hang_disk(NAMES[node]),
+                _ if before.contains(&fault) => {}
+                FaultKind::Stall | FaultKind::Freeze => self.world.pause_node(node, fault.lasts),
+                FaultKind::Crash => self.world.stop(node, End::Crashed),
+                FaultKind::Power => self.power_off(node),
+                FaultKind::Restart => {
+                    if let Some(stack) = self.stacks.of_node[node].take() {
+                        stack.stop(&mut self.world);
+                    }
+                    self.world.leave_node(node);
+                }
+                _ => {}
+            }
+        }
+    }
+}
