@@ -151,8 +151,8 @@ impl Matrix {
             let spec = Spec {
                 flavour,
                 build,
-                token_ms: None,
-                ..Spec::default()
+
+                ..Spec::default().shipped()
             };
             Contender {
                 name,

@@ -30,9 +30,6 @@ pub(crate) struct Scale {
         default_value = "toml,conf,corosync"
     )]
     setups: Vec<Setup>,
-    /// Give the corosync.toml the failure detection of a new cluster, instead of "fast".
-    #[arg(long)]
-    patient: bool,
     /// Measure only cold starts, so many of each size.
     #[arg(long)]
     starts: Option<usize>,
@@ -126,10 +123,9 @@ impl Testbed {
                 Flavour::Ours
             },
             nodes,
-            token_ms: None,
-            detection: if options.patient { "patient" } else { "fast" },
+
             hosts: setup == Setup::Conf,
-            ..Spec::with_quorum()
+            ..Spec::with_quorum().shipped()
         });
         cluster.network().split_batches();
         cluster.network().fix_neighbours();

@@ -15,8 +15,8 @@ pub(super) fn resources(rounds: usize, duration: Duration) -> Section {
     let mut rings = [Flavour::Ours, Flavour::Debian].map(|flavour| {
         Candidate::start(Spec {
             flavour,
-            token_ms: None,
-            ..Spec::default()
+
+            ..Spec::default().shipped()
         })
     });
     let load = CpuLoad::now();

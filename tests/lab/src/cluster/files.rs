@@ -63,8 +63,9 @@ pub struct Spec {
     /// Token timeout in milliseconds for any number of nodes; consensus is 1.2 times that. `None`
     /// keeps the daemon's defaults for both.
     pub token_ms: Option<u32>,
-    /// `totem.failure_detection` in `corosync.toml`. Most tests have no time to be patient.
-    pub detection: &'static str,
+    /// `totem.failure_detection` in `corosync.toml`. It only selects timeouts, and most tests need short
+    /// ones. `None` keeps the daemon's default.
+    pub detection: Option<&'static str>,
     /// The path of another build of our daemon; `None` runs the one of this workspace.
     pub build: Option<PathBuf>,
     /// Additional lines of the `[totem]` section of `corosync.toml`.
@@ -84,7 +85,7 @@ impl Default for Spec {
             links: 1,
             crypto: Crypto::On,
             token_ms: Some(1000),
-            detection: "fast",
+            detection: Some("fast"),
             build: None,
             totem: String::new(),
             hosts: false,
@@ -94,6 +95,16 @@ impl Default for Spec {
 }
 
 impl Spec {
+    /// The same with the timeouts that the daemon has by default.
+    #[must_use]
+    pub fn shipped(self) -> Self {
+        Self {
+            token_ms: None,
+            detection: None,
+            ..self
+        }
+    }
+
     /// The default, with votequorum in its `corosync.toml`.
     #[must_use]
     pub fn with_quorum() -> Self {
@@ -142,13 +153,16 @@ impl Spec {
         let token = self.token_ms.map_or_else(String::new, |ms| {
             format!("token = {ms}\ntoken_coefficient = 0\n")
         });
+        let detection = self.detection.map_or_else(String::new, |name| {
+            format!("failure_detection = \"{name}\"\n")
+        });
         // `DAEMON_LOG=debug` in the environment shows more of a failing test.
         let level = std::env::var("DAEMON_LOG").unwrap_or_else(|_| "info".into());
         let mut text = format!(
             "[totem]\ncluster_name = \"test\"\n{crypto}\nkeyfile = \"{directory}/authkey\"\n\
-             failure_detection = \"{}\"\n{token}{}\n\
+             {detection}{token}{}\n\
              [logging]\nto_stderr = true\nlevel = \"{level}\"\n\n[system]\nstate_dir = \"{directory}/state\"\n",
-            self.detection, self.totem
+            self.totem
         );
         for number in 1..=self.nodes {
             text.push_str(&format!(

@@ -36,6 +36,8 @@ struct Run {
     cluster: Cluster,
     clients: Vec<(NodeNumber, Program)>,
     logs: Vec<PathBuf>,
+    /// Pauses and cuts last this many times as long, so that they reach the shipped timeouts.
+    scale: u64,
     random: fastrand::Rng,
 }
 
@@ -47,12 +49,15 @@ fn what_clients_were_promised_holds_through_faults() {
             .unwrap_or(default)
     };
     let (seconds, seed) = (number("ORDER_SECONDS", 60), number("ORDER_SEED", 1));
-    let cluster = Cluster::start(Spec {
+    let spec = Spec {
         nodes: NODES,
         hosts: true,
         ..Spec::default()
-    });
+    };
+    let is_shipped = seed.is_multiple_of(2);
+    let cluster = Cluster::start(if is_shipped { spec.shipped() } else { spec });
     let mut run = Run {
+        scale: if is_shipped { 5 } else { 1 },
         cluster,
         clients: Vec::new(),
         logs: Vec::new(),
@@ -153,7 +158,7 @@ impl Run {
             }
             2 | 3 => {
                 self.cluster.node_mut(node).pause();
-                self.pause(50, 2500);
+                self.pause(50, 2500 * self.scale);
                 self.cluster.node_mut(node).resume();
             }
             4 => {
@@ -161,7 +166,7 @@ impl Run {
                 let (one, other): (Vec<NodeNumber>, Vec<NodeNumber>) =
                     (1..=NODES).partition(|node| sides >> (node - 1) & 1 == 0);
                 self.cluster.network().cut(&one, &other);
-                self.pause(300, 3000);
+                self.pause(300, 3000 * self.scale);
                 self.cluster.network().heal();
             }
             _ => {

@@ -539,6 +539,8 @@ struct Run {
     cluster: Cluster,
     clients: Vec<Client>,
     clients_per_node: u64,
+    /// Faults last this many times as long, so that they reach the shipped timeouts.
+    scale: u32,
     random: fastrand::Rng,
 
     tenures: Vec<Tenure>,
@@ -554,8 +556,14 @@ fn histories_of_100_contenders_are_linearizable() {
     };
     let (seconds, seed) = (number("SESSIONS_SECONDS", 1), number("SESSIONS_SEED", 1));
     let random = fastrand::Rng::with_seed(seed);
+    let is_shipped = seed.is_multiple_of(2);
     let mut run = Run {
-        cluster: cluster(),
+        cluster: if is_shipped {
+            Cluster::start(Spec::with_quorum().shipped())
+        } else {
+            cluster()
+        },
+        scale: if is_shipped { 2 } else { 1 },
         clients: Vec::new(),
         clients_per_node: number("SESSIONS_CLIENTS", 34),
         random,
@@ -655,7 +663,7 @@ impl Run {
             5500
         } else {
             self.random.u64(50..7000)
-        });
+        }) * self.scale;
         match kind {
             0 => {
                 let others: Vec<_> = (1..=3).filter(|other| *other != node).collect();

@@ -17,8 +17,8 @@ fn full_load_does_not_evict_a_node_behind_a_slow_port_with_a_deep_queue() {
     assert_stable(Duration::ZERO, || {
         let cluster = Cluster::start(Spec {
             flavour: Flavour::Ours,
-            token_ms: None,
-            ..Spec::default()
+
+            ..Spec::default().shipped()
         });
         // A full queue takes 1.2 s, which is longer than the failure timeout.
         cluster.network().limit_port(3, 6.7, 1_000_000);

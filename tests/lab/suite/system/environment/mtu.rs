@@ -53,8 +53,7 @@ fn form(mtus: [u32; 3]) {
 /// Like [`form`], but `change` modifies the network before the start and returns the expected MTUs.
 fn start(mtus: [u32; 3], change: impl FnOnce(&Cluster) -> [u32; 3]) -> (Cluster, Vec<Client>) {
     let mut cluster = Cluster::new(Spec {
-        token_ms: None,
-        ..Spec::default()
+        ..Spec::default().shipped()
     });
     cluster.network().split_batches();
     for (number, mtu) in (1..).zip(mtus) {

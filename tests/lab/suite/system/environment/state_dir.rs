@@ -56,8 +56,7 @@ fn changes_are_quick_during(fault: StateFault, reason: &str) {
 /// running, including node 3. Returns the time of each change.
 fn time_changes(fault: StateFault, reason: &str) -> Vec<Duration> {
     let mut cluster = Cluster::new(Spec {
-        token_ms: None,
-        ..Spec::default()
+        ..Spec::default().shipped()
     });
     cluster.node_mut(3).put_state_on_tmpfs();
     for number in 1..=3 {
