@@ -141,11 +141,6 @@ impl Quorum {
         }
     }
 
-    /// Whether the last announcement has left clients out.
-    pub(crate) fn has_deferred(&self) -> bool {
-        self.deferred.is_some()
-    }
-
     /// From now on, these clients have this quorum, whatever the provider announces. Those for which
     /// it is news are notified.
     pub(crate) fn overrule(&mut self, clients: &[ClientId], is_quorate: bool, out: &mut Outbox) {

@@ -18,13 +18,17 @@ pub(crate) struct LastMessages {
 }
 
 impl LastMessages {
-    /// A ring has ended, and some client was last told "quorate".
+    /// A ring has ended, and clients were last told "quorate".
     pub(crate) fn hold(&mut self) {
         self.held.get_or_insert_default();
     }
 
     pub(crate) fn is_holding(&self) -> bool {
         self.held.is_some()
+    }
+
+    pub(crate) fn has_events(&self) -> bool {
+        self.held.as_ref().is_some_and(|held| !held.is_empty())
     }
 
     /// Returns the event, unless it has to wait.
