@@ -199,6 +199,9 @@ fn start(
     if Sbd::of_this_machine().is_some_and(|sbd| !sbd.is_diskless) {
         node.handle(now, NodeInput::SbdHasDisk);
     }
+    if std::env::var_os("COROSYNC_ENDED_UNDER_PACEMAKER").is_some_and(|value| value == "yes") {
+        node.handle(now, NodeInput::EndedUnderPacemaker);
+    }
     // pmxcfs connects only to the machine's main instance.
     #[expect(clippy::disallowed_methods, reason = "the loop has not started yet")]
     let has_pmxcfs = std::path::Path::new(config::unit::PMXCFS).exists();

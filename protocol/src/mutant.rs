@@ -332,6 +332,8 @@ mutants! {
     // Pacemaker and sbd.
     /// The other nodes are told at once of a crash under Pacemaker.
     CrashNoticeUnderPacemaker,
+    /// A daemon that has crashed under Pacemaker contacts its peers before its controller is back.
+    RestartBeforeController,
     /// The controller hears of an expired lease while the ring cannot deliver.
     ControllerHearsLeaseGap,
     /// An evicted node merges before its controller has read of the eviction.

@@ -3,7 +3,7 @@
 //!
 //! | behaviour | trigger | harm prevented | tested with | mutation |
 //! |---|---|---|---|---|
-//! | no crash notice | Pacemaker or diskless sbd runs | Resources start elsewhere while they still run here. | A, B | `CrashNoticeUnderPacemaker` |
+//! | peers do not learn of a crash early: no notice, and a restarted daemon is silent until its controller is back | Pacemaker or diskless sbd runs | Resources start elsewhere while they still run here. | A, B | `CrashNoticeUnderPacemaker`, `RestartBeforeController` |
 //! | the controller hears of a lost quorum later | the ring cannot deliver | Its outdated "no quorum" gets healthy nodes reset. | A, B | `ControllerHearsLeaseGap` |
 //! | a ring without the majority first; the ring does this for every client | this node was evicted | The controller acts on the others' loss with quorum. | A, B | `EvictedMergesAtOnce` |
 //! | the merge waits until that ring's events are read | the same | The controller erases the others' promotion scores. | A, B | `RejoinBeforeRead` |
@@ -30,7 +30,7 @@ use self::{evictions::Evictions, fencer_delay::FencerDelay};
 use crate::{
     cfg::Cfg,
     cpg::Cpg,
-    node::{effect::Effect, view::QuorumView},
+    node::{effect::Effect, time_limits::earlier, view::QuorumView},
     quorum::Quorum,
 };
 
@@ -44,6 +44,9 @@ const FENCER_GROUP: &[u8] = b"stonith-ng\0";
 /// and a merge over a link that has just failed can take 3 s.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(4);
 
+/// Pacemaker needs about 2 s to start. It may not start at all.
+const CONTROLLER_WAIT: Duration = Duration::from_secs(5);
+
 /// One node's part in these rules.
 #[derive(Debug)]
 pub(crate) struct Fencing {
@@ -54,6 +57,8 @@ pub(crate) struct Fencing {
     /// `None` once the token or a new view has shown what the others did meanwhile.
     pause: Option<Pause>,
     fencer_delay: FencerDelay,
+    /// See [`Self::is_silent`].
+    silent_until: Option<Instant>,
 }
 
 /// A time in which this daemon did not run.
@@ -73,6 +78,7 @@ impl Fencing {
             evictions: Evictions::default(),
             pause: None,
             fencer_delay: FencerDelay::default(),
+            silent_until: None,
         }
     }
 
@@ -157,8 +163,12 @@ impl Fencing {
         }
     }
 
-    /// Returns the effect, unless it is an event for the fencer that has to wait.
+    /// Returns the effect, unless it has to wait, or would break the [silence](Self::is_silent).
     pub(crate) fn filter(&mut self, effect: Effect) -> Option<Effect> {
+        // Alone, this node could win the arbiters' vote against a healthy partner.
+        if self.is_silent() && matches!(effect, Effect::Claim { .. }) {
+            return None;
+        }
         self.fencer_delay.filter(effect)
     }
 
@@ -168,7 +178,32 @@ impl Fencing {
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        self.fencer_delay.poll_timeout()
+        earlier(self.fencer_delay.poll_timeout(), self.silent_until)
+    }
+}
+
+/// A restart after a crash.
+impl Fencing {
+    /// The last daemon has ended while Pacemaker was running, so resources may still run here.
+    pub(crate) fn handle_restart(&mut self, now: Instant) {
+        if mutant!(RestartBeforeController) {
+            return;
+        }
+        self.silent_until = Some(now + CONTROLLER_WAIT);
+    }
+
+    /// Whether this node neither sends nor receives. The first contact tells the others that the last
+    /// daemon has ended. Without fencing, they start its resources a second later, unless they find
+    /// a controller here that they can ask.
+    pub(crate) fn is_silent(&self) -> bool {
+        self.silent_until.is_some()
+    }
+
+    /// Ends the silence if the controller is back, or the time is up. Returns whether it did.
+    pub(crate) fn end_silence(&mut self, now: Instant, cpg: &Cpg) -> bool {
+        let is_over =
+            |until: &mut Instant| *until <= now || cpg.nodes_in(CONTROLLER_GROUP).next().is_some();
+        self.silent_until.take_if(is_over).is_some()
     }
 }
 

@@ -26,6 +26,8 @@ pub enum NodeInput<'a, 'buffer> {
     Supervisor(Supervisor),
     /// sbd on this machine has a disk. Otherwise an sbd that connects is assumed to have none.
     SbdHasDisk,
+    /// The last daemon on this machine has ended while Pacemaker was running.
+    EndedUnderPacemaker,
     /// Proxmox VE is installed on this machine, whether or not its pmxcfs runs.
     ProxmoxInstalled,
     /// Replaces the keys that come from the configuration file, and the rights that they give.

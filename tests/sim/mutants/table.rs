@@ -37,6 +37,7 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::PauseCountsAsSilence => scenario!(all_machines_pause_and_resume_in_turn),
         M::StragglersEvicted => scenario!(one_port_of_a_dead_switch_returns_late),
         M::CrashNoticeUnderPacemaker => scenario!(a_daemon_crashes_and_is_restarted),
+        M::RestartBeforeController => scenario!(a_restarted_daemon_waits_for_its_controller),
         M::ControllerHearsLeaseGap => scenario!(a_lease_expires_before_the_next_view),
         M::RejoinBeforeRead => scenario!(a_busy_controller_is_evicted),
         M::OneVisitStability | M::DuplicateTokenCounts | M::AruRaisedByOthers => {

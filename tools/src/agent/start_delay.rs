@@ -9,7 +9,7 @@
 //! - **A stop or restart** by a script or an administrator. systemd would stop sbd, while the other
 //!   nodes count on the reset. `corosync-sbd-guard.service` delays that stop.
 
-use std::{path::Path, thread, time::Duration};
+use std::{fs, path::Path, thread, time::Duration};
 
 use config::{Config, sbd::Sbd};
 
@@ -28,14 +28,22 @@ const UNKNOWN_MAX: Duration = Duration::from_secs(300);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Returns when the daemon may start.
+/// An environment file of `corosync.service`.
+const START_ENVIRONMENT: &str = "/run/corosync-start.env";
+
+/// Returns when the daemon may start, and tells it whether resources may have outlived the last one.
 pub(super) fn await_fencing() -> Result<(), Failure> {
     let ended = time_of(COROSYNC, "ActiveExit")?;
     // An orderly stop ends both units, so sbd is not older than the end of the daemon.
     if has_sbd_outlived(ended)? {
         wait_for_sbd(ended)?;
     }
-    Ok(())
+    let answer = if had_pacemaker(ended)? { "yes" } else { "no" };
+    fs::write(
+        START_ENVIRONMENT,
+        format!("COROSYNC_ENDED_UNDER_PACEMAKER={answer}\n"),
+    )
+    .map_err(|error| Failure::new(format_args!("cannot write {START_ENVIRONMENT}: {error}")))
 }
 
 /// Returns when sbd may stop.
@@ -45,8 +53,7 @@ pub(super) fn await_reset() -> Result<(), Failure> {
         return Ok(());
     }
     let ended = time_of(COROSYNC, "ActiveExit")?;
-    let had_pacemaker = !PACEMAKER.is_inactive()? || time_of(PACEMAKER, "InactiveEnter")? > ended;
-    if had_pacemaker && has_sbd_outlived(ended)? {
+    if had_pacemaker(ended)? && has_sbd_outlived(ended)? {
         wait_for_sbd(ended)?;
     }
     Ok(())
@@ -78,6 +85,11 @@ fn reset_max() -> Duration {
 
 fn configuration() -> Option<Config> {
     config::load(&config::find(Path::new("/etc/corosync"))).ok()
+}
+
+fn had_pacemaker(ended: Duration) -> Result<bool, Failure> {
+    Ok(!ended.is_zero()
+        && (!PACEMAKER.is_inactive()? || time_of(PACEMAKER, "InactiveEnter")? > ended))
 }
 
 fn has_sbd_outlived(ended: Duration) -> Result<bool, Failure> {

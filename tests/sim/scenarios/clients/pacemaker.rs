@@ -46,6 +46,11 @@ fn a_busy_controller_is_evicted() {
     plans::a_busy_controller_is_evicted();
 }
 
+#[test]
+fn a_restarted_daemon_waits_for_its_controller() {
+    plans::a_restarted_daemon_waits_for_its_controller();
+}
+
 /// `FROM` and `SEEDS` choose the rounds, and `FAULTS` replaces their faults.
 #[test]
 fn random() {

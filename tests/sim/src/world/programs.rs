@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use ipc::message::{ClientId, Event, Reply, Request, Service};
 use protocol::Instant;
-use services::executive::{ClientProcess, Done, Effect};
+use services::executive::{ClientProcess, Done, Effect, NodeInput};
 
 use super::World;
 use crate::node::ClientInput;
@@ -89,6 +89,15 @@ impl World {
         self.programs.has_news = false;
         while !self.programs.has_news && self.now < end {
             self.run_until(self.queue.peek().map_or(end, |next| next.at.min(end)));
+        }
+    }
+
+    /// Starts a daemon whose predecessor has ended while Pacemaker was running.
+    pub fn restart_under_pacemaker(&mut self, index: usize) {
+        self.start(index);
+        let node = &mut self.nodes[index];
+        if let Some(executive) = &mut node.executive {
+            executive.handle(node.clock.local(self.now), NodeInput::EndedUnderPacemaker);
         }
     }
 

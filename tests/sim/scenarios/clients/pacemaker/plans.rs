@@ -1,6 +1,12 @@
 //! Rounds that each need one behaviour of the module `fencing`. The mutation tests run them, too.
 
-use sim::pacemaker::{Round, RoundResult};
+use std::time::Duration;
+
+use sim::{
+    pacemaker::{Round, RoundResult, Stacks},
+    seed,
+    world::{Options, Timing, World},
+};
 
 /// Seeds for three migrated nodes: with diskless sbd of 5 s, with one of 15 s, and without.
 const SHORT_SBD: u64 = 5;
@@ -60,5 +66,31 @@ pub(crate) fn a_busy_controller_is_evicted() {
             play(NO_FENCING, &format!("stall:1:{seconds}:0")).late_reads,
             0
         );
+    }
+}
+
+pub(crate) fn a_restarted_daemon_waits_for_its_controller() {
+    for has_controller in [true, false] {
+        let options = Options {
+            timing: Timing::migrated(3),
+            ..Options::default()
+        };
+        let mut world = World::started(seed!(), ["a", "b", "c"], options);
+        world.run_until_operational();
+        let before = world.rings_told();
+        world.crash("a");
+        world.restart_under_pacemaker(0);
+        world.run_for(Duration::from_secs(2));
+        assert!(world.nodes()[0].ready, "Pacemaker starts only then");
+        assert_eq!(world.most_rings_since(&before, ["b", "c"]), 0);
+        if has_controller {
+            assert_eq!(
+                Stacks::accompany(&mut world, 1, Duration::from_secs(1)),
+                Ok(())
+            );
+        } else {
+            world.run_for(Duration::from_secs(4));
+        }
+        assert_eq!(world.members_at("a"), ["a", "b", "c"]);
     }
 }

@@ -114,9 +114,11 @@ impl<'a> Cluster<'a> {
         let may_start =
             self.boots_at[node] <= now && self.fault(node, &[Crash, Restart, Power]).is_none();
         if may_start && self.world.nodes()[node].executive.is_none() {
-            self.stacks.of_node[node] = None;
             self.world.set_powered(node, true);
-            self.world.start(node);
+            match self.stacks.of_node[node].take() {
+                Some(_) => self.world.restart_under_pacemaker(node),
+                None => self.world.start(node),
+            }
         }
     }
 
