@@ -13,6 +13,7 @@ mod lock_examples;
 mod production;
 mod proxmox;
 mod remedies;
+mod rounds;
 mod system;
 
 fn main() -> ExitCode {

@@ -3,13 +3,7 @@
 //! `FROM` and `SEEDS` select the random rounds of each cluster. `WRITES` has rounds to repeat, and
 //! `WRITES_ROUNDS` says how often. Debian's corosync is only measured.
 
-use std::{
-    env,
-    fs::{self, File},
-    io::Write as _,
-    process::Command,
-    time::Duration,
-};
+use std::{env, time::Duration};
 
 use lab::{
     Flavour,
@@ -18,11 +12,12 @@ use lab::{
         Setup, Testbed,
         search::{ClusterShape, RoundVerdict, WriteSearch},
     },
-    sandbox::{self, Need, Test},
+    sandbox::Test,
     system_tests,
 };
 
 use super::MACHINES;
+use crate::rounds::{self, DISKS, command_for, setting, time_of_day};
 
 pub(super) fn tests() -> Vec<Test> {
     if env::var_os("WRITES").is_some() {
@@ -188,9 +183,7 @@ impl RoundSeries {
     fn run(&mut self, round: &Round) {
         let case = format!("{} {round}", self.name());
         let cluster = self.cluster();
-        // As in the journals, which also have all earlier rounds.
-        let time = sandbox::run(Command::new("date").arg("+%T.%3N"));
-        let time = time.trim();
+        let time = time_of_day();
         let result = cluster.run(round);
         match &result {
             Ok(report) => log(&format!("{time} {case:52} {report}")),
@@ -199,7 +192,7 @@ impl RoundSeries {
         let verdict = result.map(|report| report.verdict);
         if verdict != Ok(RoundVerdict::Kept) {
             cluster.keep_logs(&format!(".{}", time.replace(':', "")));
-            log(&format!("    repeat: {}", command_for(&case)));
+            log(&format!("    repeat: {}", command_for(STAGE, &case)));
         }
         match verdict {
             Ok(RoundVerdict::Kept) => self.kept += 1,
@@ -241,43 +234,15 @@ impl RoundSeries {
     }
 }
 
-fn command_for(case: &str) -> String {
-    let mut words = vec![format!("tests/run writes --only '{case}'")];
-    for (variable, option) in [
-        ("PROXMOX_DIR", "--proxmox"),
-        ("COROSYNC_DEB", "--deb"),
-        ("COROSYNC_BIN", "--daemon"),
-    ] {
-        if let Ok(path) = env::var(variable) {
-            words.push(format!("{option} '{path}'"));
-        }
-    }
-    words.join(" ")
-}
-
-/// Also appends to a file, because a test's output appears only at its end.
 fn log(line: &str) {
-    println!("{line}");
-    let directory = sandbox::target_dir().join("system-logs");
-    fs::create_dir_all(&directory).expect("create a directory");
-    let file = File::options()
-        .append(true)
-        .create(true)
-        .open(directory.join("writes.log"));
-    // In one call, because other tests append, too.
-    file.and_then(|mut file| file.write_all(format!("{line}\n").as_bytes()))
-        .expect("write a file");
+    rounds::log(STAGE, line);
 }
 
 fn parse(text: &str) -> Round {
     text.parse().unwrap_or_else(|error| panic!("{error}"))
 }
 
-fn setting(name: &str) -> Option<u64> {
-    Some(env::var(name).ok()?.parse().expect("a number"))
-}
+const STAGE: &str = "writes";
 
 /// What pmxcfs or its stand-in logs when it reads an event from before its join.
 const OLD_EVENT: &str = "left the process group|unknown mode|is no member|before the join";
-
-const DISKS: Need = Need::Packages(&["e2fsprogs"]);
