@@ -158,7 +158,7 @@ impl Containers {
     /// Whether a machine has power, and has not reset itself. After a reset it stays off.
     pub fn is_running(&mut self, number: NodeNumber) -> bool {
         let machine = self.machines[usize::from(number) - 1].as_mut();
-        machine.is_some_and(Machine::is_running)
+        machine.is_some_and(|machine| machine.is_running() && !machine.is_resetting())
     }
 
     /// Runs a shell script in the file system of a machine that is off.
@@ -499,6 +499,12 @@ impl Drop for Containers {
 impl Machine {
     fn is_running(&mut self) -> bool {
         matches!(self.nspawn.try_wait(), Ok(None))
+    }
+
+    /// After a reset, `systemd-nspawn` runs until all processes have ended. A hung disk delays that.
+    fn is_resetting(&self) -> bool {
+        let root = |systemd: Pid| fs::read_link(format!("/proc/{}/root", systemd.as_raw_pid()));
+        self.systemd.is_some_and(|systemd| root(systemd).is_err())
     }
 }
 

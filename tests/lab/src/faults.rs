@@ -10,7 +10,10 @@ use std::{fmt, str::FromStr, time::Duration};
 use fastrand::Rng;
 
 pub use self::injection::{FaultSpan, FaultTarget, Injection};
-use crate::NodeNumber;
+use crate::{NodeNumber, containers::Containers};
+
+/// Nodes that resume within this time after a common pause must wait for each other.
+pub const STAGGER: Duration = Duration::from_secs(3);
 
 /// Faults that may overlap. In its text form, spaces separate them.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -63,6 +66,9 @@ pub enum FaultKind {
     PowerLoss,
     /// Writes to the machine's state disk block.
     HungDisk,
+    /// No process of the machine runs, but its clocks do. Meanwhile, it can get no fault of a
+    /// program. Only [`Round::draw_common_pause`] draws this.
+    Freeze,
     /// No fault, and never drawn: the workload of all other nodes pauses, so only this one sends.
     Solo,
 }
@@ -86,6 +92,26 @@ impl Round {
         }
         Self(vec![first, second])
     }
+
+    /// Draws a pause of all nodes, as when their shared storage stalls. They resume one by one,
+    /// mostly within [`STAGGER`].
+    #[must_use]
+    pub fn draw_common_pause(seed: u64, nodes: NodeNumber, timeouts: &[Duration]) -> Self {
+        let mut rng = Rng::with_seed(seed);
+        let shortest = draw_length(&mut rng, timeouts);
+        let stagger = if rng.u8(..4) == 0 {
+            draw_length(&mut rng, timeouts)
+        } else {
+            STAGGER
+        };
+        let freeze = |node| TimedFault {
+            kind: FaultKind::Freeze,
+            node,
+            length: in_tenths(shortest + stagger.mul_f64(rng.f64())),
+            start: Duration::ZERO,
+        };
+        Self((1..=nodes).map(freeze).collect())
+    }
 }
 
 impl TimedFault {
@@ -108,13 +134,7 @@ impl TimedFault {
     }
 
     fn draw(rng: &mut Rng, nodes: NodeNumber, timeouts: &[Duration]) -> Self {
-        let length = if rng.u8(..3) == 0 {
-            let longest = timeouts.iter().max().expect("there is a timeout");
-            longest.mul_f64(rng.f64()).max(LENGTH_MIN)
-        } else {
-            let timeout = rng.choice(timeouts).expect("there is a timeout");
-            timeout.mul_f64(0.85 + 0.45 * rng.f64())
-        };
+        let length = draw_length(rng, timeouts);
         let (kind, _) = rng.choice(KINDS).expect("there are kinds");
         Self {
             kind,
@@ -137,6 +157,26 @@ impl TimedFault {
             length: seconds(length)?,
             start: seconds(start)?,
         })
+    }
+}
+
+/// When the daemon misses the token, when it evicts a node, and a token timeout after that.
+pub(crate) fn daemon_timeouts(machines: &Containers) -> [Duration; 3] {
+    let [token, consensus] = ["token", "consensus"].map(|name| {
+        let value = machines.key(1, &format!("runtime.config.totem.{name}"));
+        Duration::from_millis(value.parse().expect("a number"))
+    });
+    let eviction = token + consensus;
+    [token, eviction, eviction + token]
+}
+
+fn draw_length(rng: &mut Rng, timeouts: &[Duration]) -> Duration {
+    if rng.u8(..3) == 0 {
+        let longest = timeouts.iter().max().expect("there is a timeout");
+        longest.mul_f64(rng.f64()).max(LENGTH_MIN)
+    } else {
+        let timeout = rng.choice(timeouts).expect("there is a timeout");
+        timeout.mul_f64(0.85 + 0.45 * rng.f64())
     }
 }
 
@@ -196,7 +236,8 @@ const KINDS: [(FaultKind, &str); 15] = [
     (FaultKind::HungDisk, "disk"),
 ];
 /// Further names in the text form.
-const NOT_DRAWN: [(FaultKind, &str); 2] = [
+const NOT_DRAWN: [(FaultKind, &str); 3] = [
+    (FaultKind::Freeze, "freeze"),
     (FaultKind::Solo, "solo"),
     (FaultKind::ApplicationCrash, "nofs"),
 ];

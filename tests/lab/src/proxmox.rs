@@ -162,7 +162,8 @@ impl Testbed {
         let target = FaultTarget {
             nodes,
             application: "pve-cluster",
-            workload: "writer",
+            workload: Some("writer"),
+            restores_power: true,
         };
         let mut injection = Injection::new(round, target);
         for victim in round.0.iter().flat_map(|fault| fault.victims(nodes)) {

@@ -27,8 +27,11 @@ pub struct FaultTarget {
     pub nodes: NodeNumber,
     /// The name of the service that is the daemon's client.
     pub application: &'static str,
-    /// The name of the service that keeps the application busy.
-    pub workload: &'static str,
+    /// The name of the service that keeps the application busy, if there is one.
+    pub workload: Option<&'static str>,
+    /// Whether a machine boots at the end of its power loss. Otherwise all machines that go down
+    /// stay off and silent, until the test bed boots them.
+    pub restores_power: bool,
 }
 
 /// When a fault really happened, as in [`now_ns`]. A busy host delays it.
@@ -121,11 +124,13 @@ impl Injection {
             _ if !machines.is_running(fault.node) => return,
             FaultKind::PowerLoss => return machines.cut_power(fault.node),
             FaultKind::HungDisk => return machines.set_disk_hung(fault.node, true),
+            FaultKind::Freeze => return machines.set_frozen(fault.node, true),
             FaultKind::Stall | FaultKind::ApplicationStall | FaultKind::Pause => {
-                signal("STOP", &units)
+                self.signal_programs("STOP", fault.kind)
             }
             FaultKind::Crash | FaultKind::ApplicationCrash => {
-                format!("unit={units}; {HOLD}{}; {STOP}", signal("KILL", &units))
+                let kill = self.signal_programs("KILL", fault.kind);
+                format!("unit={units}; {HOLD}{kill}; {STOP}")
             }
             FaultKind::Restart | FaultKind::ApplicationRestart => {
                 format!("unit={units}; {HOLD}{STOP}")
@@ -146,13 +151,15 @@ impl Injection {
             FaultKind::Solo => self.signal_other_workloads(machines, fault.node, "CONT"),
             FaultKind::PowerLoss => {
                 self.update_network(machines, None);
-                if !machines.is_running(fault.node) {
+                if self.target.restores_power && !machines.is_running(fault.node) {
                     machines.start(&[fault.node]);
                 }
             }
             FaultKind::HungDisk => machines.set_disk_hung(fault.node, false),
+            FaultKind::Freeze => machines.set_frozen(fault.node, false),
             FaultKind::Stall | FaultKind::ApplicationStall | FaultKind::Pause => {
-                run_unless_off(machines, fault.node, &signal("CONT", &units));
+                let script = self.signal_programs("CONT", fault.kind);
+                run_unless_off(machines, fault.node, &script);
             }
             FaultKind::Crash
             | FaultKind::ApplicationCrash
@@ -164,9 +171,24 @@ impl Injection {
     }
 
     fn signal_other_workloads(&self, machines: &mut Containers, node: NodeNumber, name: &str) {
+        let workload = self.target.workload.expect("`solo` needs a workload");
         for other in (1..=self.target.nodes).filter(|&other| other != node) {
-            run_unless_off(machines, other, &signal(name, self.target.workload));
+            run_unless_off(machines, other, &signal(name, workload));
         }
+    }
+
+    /// The application's children get the signal, too, because they do all of Pacemaker's work. The
+    /// daemon's child does not: it has to outlive a crash to report it.
+    fn signal_programs(&self, name: &str, kind: FaultKind) -> String {
+        let to_main = signal(name, &self.units(kind));
+        if matches!(kind, FaultKind::Stall | FaultKind::Crash) {
+            return to_main;
+        }
+        format!(
+            "main=$(systemctl show -P MainPID {}); children=$(cat /proc/$main/task/$main/children); \
+             {to_main}; kill -s {name} $children || true",
+            self.target.application
+        )
     }
 
     fn units(&self, kind: FaultKind) -> String {
@@ -178,7 +200,7 @@ impl Injection {
     }
 
     /// Gives the network the active faults, and one that is just beginning.
-    fn update_network(&self, machines: &Containers, new: Option<TimedFault>) {
+    fn update_network(&self, machines: &mut Containers, new: Option<TimedFault>) {
         let all = machines.numbers();
         let mut cuts = Vec::new();
         let mut lossy = Vec::new();
@@ -189,6 +211,12 @@ impl Injection {
             }
             if fault.kind == FaultKind::Loss {
                 lossy.push((fault.node, LOSS_PERCENT));
+            }
+        }
+        for &machine in &all {
+            if !self.target.restores_power && !machines.is_running(machine) {
+                // Its network namespace still exists, and would answer with ICMP errors.
+                cuts.extend(all.iter().map(|&to| (machine, to)));
             }
         }
         machines.network().replace_faults(cuts, lossy);
@@ -247,12 +275,13 @@ const HOLD: &str = r"
     : >/run/$unit.held
 ";
 const STOP: &str = "systemctl --no-block stop $unit";
-/// corosync-qdevice stops together with the daemon, but does not start with it.
+/// corosync-qdevice and Pacemaker stop together with the daemon, but do not start with it.
 const RELEASE: &str = "
     rm -f /run/$unit.held
     systemctl reset-failed
     ! systemctl --quiet is-enabled corosync-qdevice || device=corosync-qdevice
-    systemctl --no-block start $unit $device
+    [ ! -L /etc/systemd/system/multi-user.target.wants/pacemaker.service ] || manager=pacemaker
+    systemctl --no-block start $unit $device $manager
 ";
 
 const LOSS_PERCENT: u8 = 25;

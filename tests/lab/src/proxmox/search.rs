@@ -20,7 +20,11 @@ pub use self::{
     verdict::{RoundReport, RoundVerdict},
 };
 use super::{LIST_WRITES, Setup, Testbed, writes::WriteLog};
-use crate::{Flavour, HANG, NodeNumber, faults::Round, now_ns};
+use crate::{
+    Flavour, HANG, NodeNumber,
+    faults::{Round, daemon_timeouts},
+    now_ns,
+};
 
 /// How long after the end of the last fault each node must have written.
 pub const RECOVERY_MAX: Duration = Duration::from_secs(30);
@@ -263,18 +267,9 @@ impl Drop for WriteSearch {
 
 /// The times after which the daemon, its quorum device or pmxcfs reacts to a fault.
 fn timeouts(bed: &Testbed, shape: ClusterShape) -> Vec<Duration> {
-    let [token, consensus] = ["token", "consensus"].map(|name| {
-        let value = bed.machines.key(1, &format!("runtime.config.totem.{name}"));
-        Duration::from_millis(value.parse().expect("a number"))
-    });
-    let eviction = token + consensus;
-    let mut timeouts = vec![
-        token,
-        eviction,
-        eviction + token,
-        PMXCFS_RECONNECT,
-        PMXCFS_DISCONNECT,
-    ];
+    let of_daemon @ [token, ..] = daemon_timeouts(&bed.machines);
+    let mut timeouts = of_daemon.to_vec();
+    timeouts.extend([PMXCFS_RECONNECT, PMXCFS_DISCONNECT]);
     if shape == ClusterShape::Qdevice {
         timeouts.push(QDEVICE_TIMEOUT + token);
     }
