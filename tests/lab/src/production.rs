@@ -27,7 +27,7 @@ use self::{disk::SharedDisk, setup::SbdDisk};
 pub use self::{
     disk::Writer,
     fault::Fault,
-    setup::{CONFINE_SBD, Fencing, Origin, Setup, Topology},
+    setup::{CONFINE_SBD, Fencing, Origin, Setup, Topology, Tuning},
     transient::{FaultCost, TransientFault, TransientKind},
 };
 use crate::{NodeNumber, containers::Containers};
@@ -221,7 +221,7 @@ impl Testbed {
         if self.setup.fencing == Fencing::Power {
             return Ok(());
         }
-        let end = Instant::now() + setup::RESET_MAX;
+        let end = Instant::now() + self.setup.reset_max();
         self.wait("the watchdog's time has passed", |_| Instant::now() >= end)
     }
 
@@ -231,12 +231,7 @@ impl Testbed {
     /// # Errors
     /// The first violation.
     pub fn await_health(&mut self) -> Result<(), Violation> {
-        let live: Vec<NodeNumber> = self
-            .nodes
-            .iter()
-            .copied()
-            .filter(|node| !self.down.contains(node))
-            .collect();
+        let live = self.live_nodes();
         for &node in &live {
             self.await_condition(node, HAS_ALL_VOTES)?;
         }
@@ -287,6 +282,26 @@ impl Testbed {
             }
             thread::sleep(POLL_INTERVAL);
         }
+    }
+
+    /// The members that have power.
+    fn live_nodes(&self) -> Vec<NodeNumber> {
+        let mut live = self.nodes.clone();
+        live.retain(|node| !self.down.contains(node));
+        live
+    }
+
+    /// Pacemaker's designated controller (DC).
+    fn controller(&self) -> NodeNumber {
+        let answer = self.machines.run(1, "crmadmin --dc_lookup");
+        let node = answer.rsplit(' ').next().and_then(disk::node_number);
+        node.unwrap_or_else(|| panic!("no controller: {answer}"))
+    }
+
+    /// See `slow_stop`.
+    fn set_stop_time(&self, time: Duration) {
+        let path = self.machines.shared().join("stop-seconds");
+        fs::write(path, time.as_secs().to_string()).expect("write a file");
     }
 
     fn move_writer(&mut self, node: NodeNumber) -> Result<(), Violation> {
@@ -343,6 +358,13 @@ const RECOVERY_MAX: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Pacemaker's tools are expensive, and several clusters share the CPUs.
 const SCRIPT_INTERVAL: Duration = Duration::from_millis(700);
+
+/// Longer than the others wait for a reset with Debian's settings, so that only fencing prevents two
+/// writers. With the guide's settings, diskless sbd resets a node whose resources still run.
+const SLOW_STOP: Duration = Duration::from_secs(15);
+
+/// This changes nothing, but is sent to all nodes first.
+const GETS_ANSWER: &str = "timeout 2 cibadmin --modify --xml-text '<status/>'";
 
 /// Whether the node has quorum, and a quorum device, if there is one, votes for all members.
 const HAS_ALL_VOTES: &str = r#"

@@ -3,7 +3,11 @@
 use std::{fmt, fs, process::Command, time::Duration};
 
 use super::PACKAGES;
-use crate::{Flavour, LinkNumber, Network, NodeNumber, containers::Containers, sandbox::run};
+use crate::{
+    Flavour, LinkNumber, Network, NodeNumber,
+    containers::{Containers, image},
+    sandbox::run,
+};
 
 /// What a cluster consists of.
 #[derive(Clone, Copy, Debug)]
@@ -22,19 +26,32 @@ pub struct Setup {
     pub links: LinkNumber,
     /// Whether there is a machine beside the nodes even if the topology needs none.
     pub has_spare: bool,
-    /// Where the configuration comes from.
+    /// Where the daemon's configuration comes from.
     pub origin: Origin,
+    /// The settings of Pacemaker and sbd.
+    pub tuning: Tuning,
+    /// Whether the daemon's state directory is on a disk that can hang.
+    pub has_state_disks: bool,
     /// Whether a second resource depends on the writer. A [`TransientFault`](super::TransientFault)
     /// makes its stop slow, and the writer is demoted only after that.
     pub has_dependent: bool,
 }
 
-/// Where the configuration of a cluster comes from.
+/// Where the daemon's configuration comes from.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Origin {
-    /// The file that pcs writes for corosync, and Pacemaker's defaults.
+    /// The file that pcs writes for corosync.
     Migrated,
-    /// `corosyncctl init`, and the properties of `docs/guide/pacemaker.md`.
+    /// `corosyncctl init`.
+    Guide,
+}
+
+/// The settings of Pacemaker and sbd.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Tuning {
+    /// Debian's, which many migrated clusters have. sbd's timeouts are 5 s and 10 s.
+    Defaults,
+    /// Those of `docs/guide/pacemaker.md`. sbd's timeouts are 15 s and 30 s.
     Guide,
 }
 
@@ -54,6 +71,8 @@ pub enum Fencing {
 pub enum Topology {
     /// Three nodes.
     ThreeNodes,
+    /// Five nodes.
+    FiveNodes,
     /// Two nodes with `two_node`.
     TwoNode,
     /// Two nodes and corosync-qnetd.
@@ -75,6 +94,8 @@ impl Setup {
             links: 1,
             has_spare: false,
             origin: Origin::Migrated,
+            tuning: Tuning::Defaults,
+            has_state_disks: false,
             has_dependent: false,
         }
     }
@@ -83,19 +104,47 @@ impl Setup {
         (1..=self.node_count()).collect()
     }
 
-    fn node_count(self) -> NodeNumber {
-        if self.topology == Topology::ThreeNodes {
-            3
-        } else {
-            2
+    pub(super) fn node_count(self) -> NodeNumber {
+        match self.topology {
+            Topology::TwoNode | Topology::Qdevice | Topology::Arbiter => 2,
+            Topology::ThreeNodes => 3,
+            Topology::FiveNodes => 5,
         }
+    }
+
+    /// The timeout of sbd's watchdog.
+    pub(super) fn watchdog(self) -> Duration {
+        match self.tuning {
+            Tuning::Defaults => Duration::from_secs(5),
+            Tuning::Guide => Duration::from_secs(15),
+        }
+    }
+
+    /// sbd needs 4 s to find a watcher outdated, then the watchdog's timeout, and a second for each
+    /// of two checks.
+    pub(super) fn reset_max(self) -> Duration {
+        self.watchdog() + Duration::from_secs(6)
+    }
+
+    /// How long the other nodes wait until they assume that sbd has reset a node.
+    pub(super) fn reset_wait(self) -> Duration {
+        2 * self.watchdog()
     }
 
     pub(super) fn create_machines(self) -> Containers {
         let has_spare =
             self.has_spare || matches!(self.topology, Topology::Qdevice | Topology::Arbiter);
         let count = self.node_count() + NodeNumber::from(has_spare);
-        let machines = Containers::create(count, self.links, PACKAGES);
+        let mut packages = PACKAGES.to_vec();
+        // Pacemaker 3 needs it for sbd's fence agent, but does not depend on it. Debian 12 has none.
+        let bindings = ["python3-pacemaker"];
+        if image::missing(&bindings).is_empty() {
+            packages.extend(bindings);
+        }
+        let mut machines = Containers::create(count, self.links, &packages);
+        if self.has_state_disks {
+            machines.add_state_disks(&["/var/lib/corosync"]);
+        }
         machines.configure_cluster(&self.corosync_conf(), &self.cib());
         machines
     }
@@ -120,7 +169,7 @@ impl Setup {
             machines.run_on(&all, "corosync-select corosync-rs");
         }
         match self.topology {
-            Topology::ThreeNodes | Topology::TwoNode => {}
+            Topology::ThreeNodes | Topology::FiveNodes | Topology::TwoNode => {}
             Topology::Qdevice => {
                 machines.run(
                     3,
@@ -138,15 +187,21 @@ impl Setup {
                 );
             }
         }
+        let watchdog = self.watchdog().as_secs();
         if self.fencing == Fencing::SbdWithDisk {
-            machines.run(
-                1,
-                "sbd -d /dev/sbd create && for node in 1 2 3 4; do sbd -d /dev/sbd allocate node$node; done",
+            let create = format!(
+                "sbd -d /dev/sbd -1 {watchdog} -4 {} create && \
+                 for node in 1 2 3 4 5; do sbd -d /dev/sbd allocate node$node; done",
+                self.reset_wait().as_secs()
             );
+            machines.run(1, &create);
             machines.run_on(&all, "echo SBD_DEVICE=/dev/sbd >>/etc/default/sbd");
         }
         if self.fencing != Fencing::Power {
             machines.run_on(&all, CONFINE_SBD);
+            let edit =
+                format!("sed -i '/^SBD_WATCHDOG_TIMEOUT=/s/=.*/={watchdog}/' /etc/default/sbd");
+            machines.run_on(&all, &edit);
             // The daemon reads sbd's settings when it starts.
             if self.fencing == Fencing::SbdWithDisk {
                 machines.run_on(&nodes, "systemctl stop corosync");
@@ -175,7 +230,7 @@ impl Setup {
     /// The same file for both daemons.
     fn corosync_conf(self) -> String {
         let quorum = match self.topology {
-            Topology::ThreeNodes | Topology::Arbiter => String::new(),
+            Topology::ThreeNodes | Topology::FiveNodes | Topology::Arbiter => String::new(),
             Topology::TwoNode => "two_node: 1\n".to_owned(),
             Topology::Qdevice => {
                 // sbd does not trust a device whose sync_timeout exceeds the watchdog's.
@@ -213,7 +268,7 @@ impl Setup {
             format!(r#"<nvpair id="fence-{name}" name="{name}" value="{value}"/>"#)
         };
         let device = |agent: &str, options: &str| {
-            let hosts = pair("pcmk_host_list", "node1 node2 node3 node4");
+            let hosts = pair("pcmk_host_list", "node1 node2 node3 node4 node5");
             format!(
                 r#"<primitive id="fence" class="stonith" type="{agent}">
                      <instance_attributes id="fence-options">{hosts}{options}</instance_attributes>
@@ -221,8 +276,12 @@ impl Setup {
             )
         };
         let mut cib = include_str!("cib.xml").to_owned();
-        if self.origin == Origin::Guide {
-            cib = cib.replace("<!-- reaction -->", &pair("fence-reaction", "panic"));
+        if self.tuning == Tuning::Guide {
+            let mut reactions = pair("fence-reaction", "panic");
+            if self.fencing == Fencing::DisklessSbd {
+                reactions += &pair("no-quorum-policy", "freeze");
+            }
+            cib = cib.replace("<!-- reaction -->", &reactions);
         }
         if self.has_dependent {
             cib = cib
@@ -231,7 +290,8 @@ impl Setup {
         }
         match self.fencing {
             Fencing::DisklessSbd => {
-                cib.replace("<!-- option -->", &pair("stonith-watchdog-timeout", "10"))
+                let wait = self.reset_wait().as_secs().to_string();
+                cib.replace("<!-- option -->", &pair("stonith-watchdog-timeout", &wait))
             }
             Fencing::Power => {
                 let seconds = pair("seconds", &self.agent_seconds.to_string());
@@ -257,7 +317,7 @@ impl fmt::Display for Setup {
             "{}, {:?}, {:?}",
             self.flavour, self.fencing, self.topology
         )?;
-        if self.origin == Origin::Guide {
+        if self.tuning == Tuning::Guide {
             f.write_str(", as in the guide")?;
         }
         if !self.totem.is_empty() {
@@ -287,10 +347,6 @@ impl SbdDisk {
         Self { _device: device }
     }
 }
-
-/// sbd needs 4 s to find a watcher outdated, then the watchdog's 5 s, and a second for each of two
-/// checks.
-pub(super) const RESET_MAX: Duration = Duration::from_secs(11);
 
 const DEPENDENT: &str = r#"
     <primitive id="dependent" class="ocf" provider="lab" type="slow_stop">

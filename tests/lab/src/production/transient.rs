@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Fencing, Testbed, Violation, setup::RESET_MAX};
+use super::{Fencing, GETS_ANSWER, SLOW_STOP, Testbed, Violation};
 use crate::NodeNumber;
 
 /// A fault of the node that writes. Its text form is `cut:8.5`, or `cut:8.5:dc`.
@@ -109,7 +109,8 @@ impl TransientFault {
         let actions = testbed.machines.shared().join("actions");
         fs::write(&actions, "").expect("write a file");
         let writers = testbed.disk.writers().len();
-        set_stop_time(testbed, SLOW_STOP);
+        testbed.set_stop_time(SLOW_STOP);
+        let reset_max = testbed.setup.reset_max();
 
         let mut trial = Trial {
             testbed,
@@ -120,20 +121,20 @@ impl TransientFault {
         if let Some(delay) = delay {
             trial.watch(delay);
             trial.testbed.machines.cut_power(victim);
-            trial.watch(RESET_MAX);
+            trial.watch(reset_max);
         }
         trial.settle();
         if trial.testbed.down.is_empty() && membership_record(trial.testbed) != membership {
             trial.charge(FaultCost::Membership);
             // Only time shows that no countdown of sbd is running.
-            trial.watch(RESET_MAX);
+            trial.watch(reset_max);
             trial.settle();
         }
         let has_actions = !fs::read(actions).expect("read a file").is_empty();
         if has_actions || trial.testbed.disk.writers().len() > writers {
             trial.charge(FaultCost::Resource);
         }
-        set_stop_time(trial.testbed, Duration::ZERO);
+        trial.testbed.set_stop_time(Duration::ZERO);
         if !trial.testbed.down.is_empty() && trial.cost != FaultCost::NoRecovery {
             trial.persist(Testbed::recover);
         }
@@ -146,8 +147,8 @@ impl TransientFault {
 
     /// Moves the resource to the DC, or away from it. Returns its node.
     fn place_writer(self, testbed: &mut Testbed) -> Result<NodeNumber, Violation> {
-        let answer = testbed.machines.run(1, "crmadmin --dc_lookup");
-        let fits = |node: &NodeNumber| answer.ends_with(&format!("node{node}")) == self.is_on_dc;
+        let controller = testbed.controller();
+        let fits = |node: &NodeNumber| (*node == controller) == self.is_on_dc;
         if !fits(&testbed.writer().node) {
             let node = testbed.nodes.iter().copied().find(fits);
             testbed.move_writer(node.expect("one of several nodes is the DC"))?;
@@ -214,11 +215,12 @@ impl Trial<'_> {
     }
 
     fn freeze(&mut self, length: Duration) {
+        let reset_max = self.testbed.setup.reset_max();
         self.testbed.machines.set_frozen(self.victim, true);
-        if self.testbed.setup.fencing != Fencing::Power && length > RESET_MAX {
+        if self.testbed.setup.fencing != Fencing::Power && length > reset_max {
             // sbd is frozen, too, and relies on a watchdog device that a container lacks. This
             // stands in for a slow one, so that shorter freezes show what the software does.
-            self.watch(RESET_MAX);
+            self.watch(reset_max);
             self.testbed.machines.cut_power(self.victim);
         } else {
             self.watch(length);
@@ -266,11 +268,8 @@ impl Trial<'_> {
 /// Waits until each node's Pacemaker gets an answer through the ring. Before that, a node may look
 /// healthy only because it has not noticed the fault yet.
 fn await_delivery(testbed: &mut Testbed) -> Result<(), Violation> {
-    let mut live = testbed.nodes.clone();
-    live.retain(|node| !testbed.down.contains(node));
-    for node in live {
-        // This changes nothing, but is sent to all nodes first.
-        testbed.await_condition(node, "timeout 2 cibadmin --modify --xml-text '<status/>'")?;
+    for node in testbed.live_nodes() {
+        testbed.await_condition(node, GETS_ANSWER)?;
     }
     Ok(())
 }
@@ -284,11 +283,6 @@ fn membership_record(testbed: &Testbed) -> Vec<Vec<u8>> {
         output.expect("run nsenter").stdout
     };
     testbed.nodes.iter().map(record).collect()
-}
-
-fn set_stop_time(testbed: &Testbed, time: Duration) {
-    let path = testbed.machines.shared().join("stop-seconds");
-    fs::write(path, time.as_secs().to_string()).expect("write a file");
 }
 
 impl fmt::Display for TransientFault {
@@ -315,6 +309,3 @@ impl FromStr for TransientFault {
         parse().ok_or_else(|| format!("{text:?} is not a fault such as cut:8.5 or stall:3:dc"))
     }
 }
-
-/// Longer than the others wait for a reset, so that only fencing prevents two writers.
-const SLOW_STOP: Duration = Duration::from_secs(15);

@@ -12,7 +12,7 @@ use lab::{
         Fencing::{self, DisklessSbd, Power, SbdWithDisk},
         Origin, Setup, Testbed,
         Topology::ThreeNodes,
-        Violation,
+        Tuning, Violation,
     },
     sandbox::Test,
     system_tests,
@@ -54,6 +54,10 @@ fn a_restart_does_not_delay_diskless_sbd_in_a_new_cluster() {
 fn lose_power_during_restarts(fencing: Fencing, origin: Origin) {
     let setup = Setup {
         origin,
+        tuning: match origin {
+            Origin::Migrated => Tuning::Defaults,
+            Origin::Guide => Tuning::Guide,
+        },
         ..Setup::new(fencing, ThreeNodes)
     };
     on_testbed(setup, |testbed| {

@@ -11,7 +11,7 @@ use lab::{
     production::{
         FaultCost,
         Fencing::{self, DisklessSbd, Power, SbdWithDisk},
-        Origin, Setup, Testbed, Topology, TransientFault, TransientKind,
+        Origin, Setup, Testbed, Topology, TransientFault, TransientKind, Tuning,
     },
     sandbox::{self, Test},
     system_tests,
@@ -27,9 +27,9 @@ pub(super) fn tests() -> Vec<Test> {
             [MACHINES] a_controller_that_returns_leaves_the_others_promotable,
         ];
         if rounds().is_some() {
-            tests.extend(
-                system_tests![[MACHINES] a_controller_that_dies_after_a_lease_gap_harms_no_other],
-            );
+            tests.extend(system_tests![
+                [MACHINES] a_controller_that_dies_after_a_lease_gap_harms_no_other,
+            ]);
         }
         return tests;
     }
@@ -63,7 +63,12 @@ fn a_controller_that_returns_leaves_the_others_promotable() {
 /// Stalls of these lengths usually end between the expiry of the lease and the eviction. A
 /// controller that heard of the gap would need about a second to correct its "no quorum".
 fn a_controller_that_dies_after_a_lease_gap_harms_no_other() {
-    on_testbed(new(DisklessSbd), |testbed| {
+    // sbd's longer timeout would hide the harm.
+    let setup = Setup {
+        tuning: Tuning::Defaults,
+        ..new(DisklessSbd)
+    };
+    on_testbed(setup, |testbed| {
         let faults = parse("stall:7.98:dc stall:7.92:dc stall:7.96:dc")
             .into_iter()
             .cycle();
@@ -135,6 +140,7 @@ fn migrated(fencing: Fencing) -> Setup {
 fn new(fencing: Fencing) -> Setup {
     Setup {
         origin: Origin::Guide,
+        tuning: Tuning::Guide,
         ..migrated(fencing)
     }
 }
