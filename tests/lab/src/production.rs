@@ -12,6 +12,7 @@
 
 mod disk;
 mod fault;
+pub mod search;
 mod setup;
 mod transient;
 

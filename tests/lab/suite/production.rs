@@ -18,12 +18,14 @@ mod faults;
 mod history;
 mod interrupted;
 mod maintenance;
+mod search;
 pub(crate) mod site;
 mod soak;
 mod transient;
 
 pub(crate) fn tests() -> Vec<Test> {
     [
+        search::tests(),
         transient::tests(),
         faults::tests(),
         maintenance::tests(),

@@ -1,0 +1,169 @@
+//! What a round has cost, and whether it may cost that.
+
+use std::{cmp::Ordering, collections::BTreeSet, fmt, time::Duration};
+
+use super::ClusterKind;
+use crate::{
+    NodeNumber,
+    faults::{FaultKind, Round, STAGGER, TimedFault},
+    production::{Fencing, Setup, Topology},
+};
+
+/// What has happened in a round. Its text form is one line.
+#[derive(Clone, Debug, Default)]
+pub struct RoundOutcome {
+    /// The machine that was the round's node 1.
+    pub controller: NodeNumber,
+    /// The nodes that were fenced or reset, numbered as in the round. A power loss does not count.
+    pub lost: BTreeSet<NodeNumber>,
+    /// Whether two processes wrote at the same time.
+    pub has_two_writers: bool,
+    /// Why the cluster needs an administrator.
+    pub stuck: Option<String>,
+    /// From the writer's last write to the first one of its successor, if it got one.
+    pub margin: Option<Duration>,
+}
+
+/// A promise that a round has broken.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Breach {
+    /// Two processes wrote at the same time.
+    TwoWriters,
+    /// A node was fenced or reset, although the faults do not justify that.
+    HealthyNodeLost,
+    /// The resource is not promoted, or does not run on all nodes.
+    NoRecovery,
+}
+
+/// The nodes that a round may cost.
+#[derive(Debug, Eq, PartialEq)]
+pub(super) enum AllowedLoss {
+    /// These have a fault, and the others can go on without them.
+    Only(BTreeSet<NodeNumber>),
+    /// A pair is split, and neither node can tell which of them has the fault.
+    EitherNode,
+    /// The nodes without a fault have no quorum.
+    All,
+}
+
+impl RoundOutcome {
+    /// Judges the outcome of these faults.
+    #[must_use]
+    pub fn breaches(&self, kind: ClusterKind, faults: &Round) -> Vec<Breach> {
+        let is_loss_allowed = match AllowedLoss::of(kind.setup(), faults) {
+            AllowedLoss::Only(victims) => self.lost.is_subset(&victims),
+            AllowedLoss::EitherNode => self.lost.len() <= 1,
+            AllowedLoss::All => true,
+        };
+        let mut breaches = Vec::new();
+        if self.has_two_writers {
+            breaches.push(Breach::TwoWriters);
+        }
+        if !is_loss_allowed {
+            breaches.push(Breach::HealthyNodeLost);
+        }
+        if self.stuck.is_some() {
+            breaches.push(Breach::NoRecovery);
+        }
+        breaches
+    }
+
+    /// Two writers are worse than no recovery, and that is worse than any number of lost nodes.
+    #[must_use]
+    pub fn compare_harm(&self, other: &Self) -> Ordering {
+        let harm = |it: &Self| (it.has_two_writers, it.stuck.is_some(), it.lost.len());
+        harm(self).cmp(&harm(other))
+    }
+}
+
+impl AllowedLoss {
+    pub(super) fn of(setup: Setup, round: &Round) -> Self {
+        if is_short_common_pause(setup, round) {
+            return Self::Only(BTreeSet::new());
+        }
+        let faults = || round.0.iter().copied();
+        if faults().all(|fault| splits_pair(setup, fault)) {
+            return Self::EitherNode;
+        }
+        if faults().any(|fault| splits_pair(setup, fault)) {
+            // The other fault may hit the winner.
+            return Self::All;
+        }
+        let nodes = setup.node_count();
+        let victims: BTreeSet<_> = faults().flat_map(|fault| fault.victims(nodes)).collect();
+        if victims.len() <= usize::from(nodes / 2) {
+            Self::Only(victims)
+        } else {
+            Self::All
+        }
+    }
+}
+
+fn splits_pair(setup: Setup, fault: TimedFault) -> bool {
+    match fault.kind {
+        FaultKind::Split => setup.node_count() == 2,
+        FaultKind::Cut
+        | FaultKind::Mute
+        | FaultKind::Deaf
+        | FaultKind::Loss
+        | FaultKind::DeadSwitch => setup.topology == Topology::TwoNode,
+        _ => false,
+    }
+}
+
+/// Whether all nodes pause together, and resume soon after each other and in time for sbd.
+fn is_short_common_pause(setup: Setup, round: &Round) -> bool {
+    let faults = || round.0.iter();
+    let is_common = faults().all(|it| it.kind == FaultKind::Freeze && it.start.is_zero())
+        && faults().map(|it| it.node).eq(setup.nodes());
+    let first = faults().map(|it| it.length).min().unwrap_or_default();
+    let last = faults().map(|it| it.length).max().unwrap_or_default();
+    let is_in_time = setup.fencing == Fencing::Power || last + SBD_CHECKS <= setup.watchdog();
+    is_common && last <= first + STAGGER && is_in_time
+}
+
+impl fmt::Display for RoundOutcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "DC node{}, lost {:?}", self.controller, self.lost)?;
+        if let Some(margin) = self.margin {
+            write!(f, ", margin {:.1} s", margin.as_secs_f64())?;
+        }
+        if let Some(reason) = &self.stuck {
+            write!(f, ", {reason}")?;
+        }
+        Ok(())
+    }
+}
+
+/// sbd works in steps of a second. It has fed its watchdog up to one step before a pause. Afterwards
+/// it needs one to ask the daemon, and one to feed it again.
+const SBD_CHECKS: Duration = Duration::from_secs(3);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_may_cost_only_the_nodes_that_its_faults_justify() {
+        let pause = "freeze:1:9:0 freeze:2:10:0 freeze:3:12:0";
+        for (cluster, faults, lost, is_allowed) in [
+            ("sbd three", "cut:1:9:0", &[1][..], true),
+            ("sbd three", "cut:1:9:0 crash:1:2:1", &[2], false),
+            ("sbd three", "cut:1:9:0 crash:3:2:1", &[1, 2, 3], true),
+            ("sbd five", "cut:1:9:0 crash:3:2:1", &[2], false),
+            ("sbd arbiter", "cut:1:9:0", &[2], false),
+            ("power two", "cut:1:9:0", &[2], true),
+            ("power two", "cut:1:9:0", &[1, 2], false),
+            ("power two", "stall:1:9:0", &[2], false),
+            ("sbd three", pause, &[3], false),
+            ("migrated sbd three", pause, &[3], true),
+        ] {
+            let outcome = RoundOutcome {
+                lost: lost.iter().copied().collect(),
+                ..RoundOutcome::default()
+            };
+            let breaches = outcome.breaches(cluster.parse().unwrap(), &faults.parse().unwrap());
+            assert_eq!(breaches.is_empty(), is_allowed, "{cluster} {faults}");
+        }
+    }
+}

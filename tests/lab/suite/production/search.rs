@@ -1,0 +1,320 @@
+//! The [search under Pacemaker](lab::production::search), and fixed rounds for known worst cases.
+//!
+//! Without `FULL`, this is a short sample of the fixed rounds. `FROM` and `SEEDS` select the random
+//! rounds of each cluster. `FENCED` has a cluster and rounds to repeat, and `FENCED_ROUNDS` says how
+//! often. Debian's corosync is only measured.
+
+use std::{cmp::Ordering, env, str::FromStr, time::Instant};
+
+use lab::{
+    Flavour,
+    production::search::{Breach, ClusterKind, FencingSearch, PlacedRound, RoundOutcome},
+    sandbox::Test,
+    system_tests,
+};
+
+use super::MACHINES;
+use crate::rounds::{self, DISKS, command_for, setting, time_of_day};
+
+pub(super) fn tests() -> Vec<Test> {
+    if env::var_os("FENCED").is_some() {
+        return system_tests![[MACHINES, DISKS] the_given_rounds_break_no_promise];
+    }
+    if env::var_os("FULL").is_none() {
+        return system_tests![
+            [MACHINES, DISKS] diskless_sbd_survives_a_sample_of_rounds,
+            [MACHINES, DISKS] power_fencing_survives_a_sample_of_rounds,
+        ];
+    }
+    system_tests![
+        [MACHINES, DISKS] random_faults_under_diskless_sbd_break_no_promise,
+        [MACHINES, DISKS] random_faults_under_sbd_with_a_disk_break_no_promise,
+        [MACHINES, DISKS] random_faults_under_power_fencing_break_no_promise,
+        [MACHINES, DISKS] random_faults_of_migrated_clusters_break_no_promise,
+        [MACHINES, DISKS] a_common_pause_costs_no_node_under_diskless_sbd,
+        [MACHINES, DISKS] a_common_pause_costs_no_node_under_sbd_with_a_disk,
+        [MACHINES, DISKS] a_common_pause_costs_no_node_under_power_fencing,
+        [MACHINES, DISKS] a_stalled_daemon_that_stays_cut_off_is_reset_in_time,
+        [MACHINES, DISKS] a_frozen_machine_that_stays_cut_off_is_reset_in_time,
+        [MACHINES, DISKS] the_judge_notices_a_broken_fence_agent,
+    ]
+}
+
+/// The samples stay seconds away from any timeout that could fail them on a busy host.
+fn diskless_sbd_survives_a_sample_of_rounds() {
+    let pause = "db:1 freeze:1:8.5:0 freeze:2:9.5:0 freeze:3:9.5:0";
+    assert_kept(&[play("sbd three", &[pause])]);
+}
+
+fn power_fencing_survives_a_sample_of_rounds() {
+    assert_kept(&[play("power three", &["db:2 disk:2:6:0 mute:2:16:1"])]);
+}
+
+fn random_faults_under_diskless_sbd_break_no_promise() {
+    assert_kept(&["sbd three", "sbd five", "sbd arbiter", "sbd qdevice"].map(search));
+}
+
+fn random_faults_under_sbd_with_a_disk_break_no_promise() {
+    assert_kept(&["sbd-disk two", "sbd-disk three"].map(search));
+}
+
+fn random_faults_under_power_fencing_break_no_promise() {
+    assert_kept(&["power two", "power arbiter", "power three", "power five"].map(search));
+}
+
+fn random_faults_of_migrated_clusters_break_no_promise() {
+    assert_kept(&["migrated sbd three", "migrated sbd-disk two"].map(search));
+}
+
+fn a_common_pause_costs_no_node_under_diskless_sbd() {
+    assert_kept(&[
+        play("sbd three", &PAUSES_OF_THREE),
+        play("sbd arbiter", &PAUSES_OF_TWO),
+    ]);
+}
+
+fn a_common_pause_costs_no_node_under_sbd_with_a_disk() {
+    assert_kept(&[
+        play("sbd-disk three", &PAUSES_OF_THREE),
+        play("sbd-disk two", &PAUSES_OF_TWO),
+    ]);
+}
+
+fn a_common_pause_costs_no_node_under_power_fencing() {
+    assert_kept(&[
+        play("power three", &PAUSES_OF_THREE),
+        play("power two", &PAUSES_OF_TWO),
+    ]);
+}
+
+fn a_stalled_daemon_that_stays_cut_off_is_reset_in_time() {
+    pause_and_cut("stall");
+}
+
+fn a_frozen_machine_that_stays_cut_off_is_reset_in_time() {
+    pause_and_cut("freeze");
+}
+
+/// The others count from the start of the pause, but the node waits for them after its end. If the
+/// cut begins late, it even finds packets from them when it resumes.
+fn pause_and_cut(kind: &str) {
+    let mut series = RoundSeries::new(parse("migrated sbd three"));
+    for (seconds, node) in [(3.5, 1), (6.0, 2), (7.0, 1), (7.5, 2), (8.25, 1)] {
+        for cut in [0.0, seconds - 0.5] {
+            let round = format!("db:{node} {kind}:{node}:{seconds}:0 cut:{node}:22:{cut}");
+            series.run(parse(&round));
+        }
+    }
+    series.finish();
+    let margins = series.played.iter().filter_map(|it| it.outcome.margin);
+    let least = margins.min().expect("the resource has moved");
+    log(&format!("{kind} and cut: the least margin is {least:.1?}"));
+    assert_kept(&[series]);
+}
+
+fn the_judge_notices_a_broken_fence_agent() {
+    let kind = parse("power three");
+    let mut search = FencingSearch::start(kind);
+    let wrong_outlet = "if mkdir /shared/once; then target=$(uname -n); fi";
+    for (defect, round, breach) in [
+        ("exit 0", "db:2 cut:2:20:0", Breach::TwoWriters),
+        (wrong_outlet, "db:2 power:2:1:0", Breach::HealthyNodeLost),
+        ("exit 1", "db:2 power:2:1:0", Breach::NoRecovery),
+    ] {
+        let edit =
+            format!("sed '/reboot)/a {defect}' /shared/fence_switch >/usr/sbin/fence_switch");
+        search.testbed.machines.run_on(&search.testbed.nodes, &edit);
+        let round = parse(round);
+        let outcome = search.run(&round);
+        println!("{defect}: {outcome}");
+        assert_eq!(outcome.breaches(kind, &round.faults), [breach]);
+    }
+}
+
+/// The text is `CLUSTER [ROUND[; ROUND ...]]`. Without rounds, they are drawn.
+fn the_given_rounds_break_no_promise() {
+    let text = env::var("FENCED").expect("it is set");
+    let Some(start) = text.find("db:") else {
+        return assert_kept(&[search(&text)]);
+    };
+    let (cluster, rounds) = text.split_at(start);
+    let repetitions = 0..setting("FENCED_ROUNDS").unwrap_or(1);
+    let rounds: Vec<&str> = repetitions.flat_map(|_| rounds.split(';')).collect();
+    assert_kept(&[play(cluster, &rounds)]);
+}
+
+fn play(cluster: &str, rounds: &[&str]) -> RoundSeries {
+    let mut series = RoundSeries::new(parse(cluster));
+    for round in rounds {
+        series.run(parse(round));
+    }
+    series.finish();
+    series
+}
+
+fn search(cluster: &str) -> RoundSeries {
+    let from = setting("FROM").unwrap_or(0);
+    let mut series = RoundSeries::new(parse(cluster));
+    for seed in from..from + setting("SEEDS").unwrap_or(3) {
+        let round = series.cluster().draw(seed);
+        series.run(round);
+    }
+    series.finish();
+    if series.kind.flavour == Flavour::Ours {
+        compare_with_corosync(&series);
+    }
+    series
+}
+
+/// A worse outcome fails no test, because near a timeout the same round can end either way.
+fn compare_with_corosync(ours: &RoundSeries) {
+    let mut theirs = RoundSeries::new(ours.kind.on_corosync());
+    for played in &ours.played {
+        if played.outcome.lost.is_empty() && played.breaches.is_empty() {
+            continue;
+        }
+        let word = match played
+            .outcome
+            .compare_harm(&theirs.run(played.round.clone()))
+        {
+            Ordering::Less => "better than",
+            Ordering::Equal => "the same as",
+            Ordering::Greater => "WORSE than",
+        };
+        log(&format!(
+            "    {word} corosync: {} {}",
+            ours.kind, played.round
+        ));
+    }
+    theirs.finish();
+}
+
+fn assert_kept(all: &[RoundSeries]) {
+    let mut failures = Vec::new();
+    for series in all.iter().filter(|it| it.kind.flavour == Flavour::Ours) {
+        for played in series.played.iter().filter(|it| !it.breaches.is_empty()) {
+            let command = repeat_command(&format!("{} {}", series.kind, played.round));
+            failures.push(format!("{:?}; repeat: {command}", played.breaches));
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+/// Plays and reports rounds.
+struct RoundSeries {
+    kind: ClusterKind,
+    /// `None` until a round needs it, and again after it has not recovered.
+    cluster: Option<FencingSearch>,
+    played: Vec<PlayedRound>,
+}
+
+struct PlayedRound {
+    round: PlacedRound,
+    outcome: RoundOutcome,
+    breaches: Vec<Breach>,
+}
+
+impl RoundSeries {
+    fn new(kind: ClusterKind) -> Self {
+        Self {
+            kind,
+            cluster: None,
+            played: Vec::new(),
+        }
+    }
+
+    fn cluster(&mut self) -> &mut FencingSearch {
+        self.cluster
+            .get_or_insert_with(|| FencingSearch::start(self.kind))
+    }
+
+    fn run(&mut self, round: PlacedRound) -> RoundOutcome {
+        let kind = self.kind;
+        let cluster = self.cluster();
+        let time = time_of_day();
+        let start = Instant::now();
+        let outcome = cluster.run(&round);
+        let seconds = start.elapsed().as_secs();
+        let breaches = outcome.breaches(kind, &round.faults);
+
+        let case = format!("{kind} {round}");
+        let line = format!("{time} {case:64} {seconds:3} s, {outcome}");
+        if breaches.is_empty() {
+            log(&format!("{line}: ok"));
+        } else {
+            log(&format!("{line}: BROKEN {breaches:?}"));
+            log(&format!("    repeat: {}", repeat_command(&case)));
+            let suffix = format!(".{}", time.replace(':', ""));
+            cluster.testbed.machines.keep_logs(&suffix);
+        }
+        if outcome.stuck.is_some() {
+            self.cluster = None;
+        }
+        self.played.push(PlayedRound {
+            round,
+            outcome: outcome.clone(),
+            breaches,
+        });
+        outcome
+    }
+
+    /// Stops the cluster. Its journals are kept if it has lost a node, to explain a comparison.
+    fn finish(&mut self) {
+        if self.played.is_empty() {
+            return;
+        }
+        let kind = self.kind;
+        let costly = self.count(|it| !it.outcome.lost.is_empty());
+        if let Some(mut cluster) = self.cluster.take() {
+            // After the other rounds, the next one would notice a late reset.
+            if kind.flavour == Flavour::Ours {
+                let result = cluster.testbed.outlast_watchdog();
+                result.unwrap_or_else(|violation| panic!("{kind}: in the end, {violation}"));
+            }
+            if costly > 0 {
+                let suffix = format!(".{kind}").replace(' ', "-");
+                cluster.testbed.machines.keep_logs(&suffix);
+            }
+        }
+        let with = |breach| self.count(|it| it.breaches.contains(&breach));
+        log(&format!(
+            "{kind}: {} rounds, {costly} cost a node, {} a healthy one, {} with two writers, \
+             {} without recovery",
+            self.played.len(),
+            with(Breach::HealthyNodeLost),
+            with(Breach::TwoWriters),
+            with(Breach::NoRecovery),
+        ));
+    }
+
+    fn count(&self, condition: impl Fn(&PlayedRound) -> bool) -> usize {
+        self.played.iter().filter(|it| condition(it)).count()
+    }
+}
+
+fn repeat_command(case: &str) -> String {
+    // `tests/debian13` sets it.
+    let is_debian13 = env::var_os("DEBIAN13").is_some();
+    command_for(if is_debian13 { "debian13" } else { STAGE }, case)
+}
+
+fn log(line: &str) {
+    rounds::log(STAGE, line);
+}
+
+fn parse<T: FromStr<Err = String>>(text: &str) -> T {
+    text.parse().unwrap_or_else(|error| panic!("{error}"))
+}
+
+const STAGE: &str = "pacemaker";
+
+/// Longer than the failure detection takes. In the second round, the first nodes have quorum.
+const PAUSES_OF_THREE: [&str; 3] = [
+    "db:1 freeze:1:9:0 freeze:2:10:0 freeze:3:11:0",
+    "db:3 freeze:1:9:0 freeze:2:9:0 freeze:3:12:0",
+    "db:2 freeze:1:12:0 freeze:2:9:0 freeze:3:12:0",
+];
+const PAUSES_OF_TWO: [&str; 2] = [
+    "db:2 freeze:1:9:0 freeze:2:12:0",
+    "db:1 freeze:1:12:0 freeze:2:9:0",
+];
