@@ -29,6 +29,7 @@ pub(super) fn tests() -> Vec<Test> {
         if rounds().is_some() {
             tests.extend(system_tests![
                 [MACHINES] a_controller_that_dies_after_a_lease_gap_harms_no_other,
+                [MACHINES] without_fencing_a_restart_after_a_crash_gives_no_second_writer,
             ]);
         }
         return tests;
@@ -81,6 +82,26 @@ fn a_controller_that_dies_after_a_lease_gap_harms_no_other() {
                 "{fault}, no power after {delay:?}"
             );
         }
+        Ok(())
+    });
+}
+
+/// If the others heard of the crash at once, they would promote the resource before the node is back.
+fn without_fencing_a_restart_after_a_crash_gives_no_second_writer() {
+    let setup = Setup {
+        flavour: Flavour::under_test(),
+        ..Setup::new(Power, Topology::ThreeNodes)
+    };
+    on_testbed(setup, |testbed| {
+        testbed.operate(1, "crm_attribute --name stonith-enabled --update false")?;
+        let mut worst = FaultCost::Nothing;
+        for fault in parse("crash:2 crash:2:dc").repeat(5) {
+            let cost = fault.measure(testbed)?;
+            println!("{fault}: {cost:?}");
+            assert_ne!(cost, FaultCost::NoRecovery);
+            worst = worst.max(cost);
+        }
+        assert!(worst <= FaultCost::Resource, "{worst:?}");
         Ok(())
     });
 }
