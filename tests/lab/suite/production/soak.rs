@@ -9,15 +9,13 @@ use std::{
 
 use lab::{
     NodeNumber,
-    production::{
-        Fault, Fencing, Setup, Testbed, Topology, TransientFault, TransientKind, Violation,
-    },
+    production::{Fault, Fencing, Setup, Testbed, Topology, Violation},
     sandbox::Test,
     soak::{Soak, SoakPlan},
     system_tests,
 };
 
-use super::{MACHINES, on_testbed, transient};
+use super::{MACHINES, on_testbed};
 
 pub(super) fn tests() -> Vec<Test> {
     if SoakPlan::from_env().is_none() {
@@ -46,8 +44,6 @@ fn sbd_with_a_disk_outlasts_random_rounds() {
 enum Round {
     /// Its node is fenced.
     Failure(Fault),
-    /// Of a random length.
-    Transient(TransientKind),
     /// It moves the resource.
     RollingUpgrade,
     /// This and the following rounds must leave the nodes and the resource alone.
@@ -92,7 +88,6 @@ impl Soak for Fenced<'_> {
         rounds.extend(COMMANDS.map(Round::Command));
         let faults = Fault::all(Topology::ThreeNodes);
         rounds.extend(faults.into_iter().map(Round::Failure));
-        rounds.extend(TransientKind::ALL.map(Round::Transient));
         rounds
     }
 
@@ -132,20 +127,6 @@ fn play(
             let result = testbed.fail(node, fault);
             change.wait().expect("wait for a child");
             return result.map(drop);
-        }
-        Round::Transient(kind) => {
-            let fault = TransientFault {
-                kind,
-                length: Duration::from_millis(random.u64(500..20_000)),
-                is_on_dc: random.bool(),
-            };
-            let cost = fault.measure(testbed)?;
-            println!("{fault}: {cost:?}");
-            assert!(
-                cost <= transient::cost_max(testbed.setup, fault),
-                "{fault}: {cost:?}"
-            );
-            return Ok(());
         }
         Round::RollingUpgrade => {
             let upgrade = "dpkg --install /opt/ours.deb && corosyncctl restart --rolling";

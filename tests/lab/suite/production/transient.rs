@@ -216,7 +216,7 @@ fn run(setup: Setup, faults: &[TransientFault]) {
 }
 
 /// The guarantee.
-pub(super) fn cost_max(setup: Setup, fault: TransientFault) -> FaultCost {
+fn cost_max(setup: Setup, fault: TransientFault) -> FaultCost {
     match fault.kind {
         TransientKind::Crash => FaultCost::ThatNode,
         _ if fault.length <= Duration::from_secs(4) => FaultCost::Nothing,
