@@ -25,7 +25,6 @@ pub(super) fn tests() -> Vec<Test> {
         [MACHINES] diskless_sbd_protects_a_pair_with_an_arbiter,
         [MACHINES] diskless_sbd_protects_a_pair_with_qdevice,
         [MACHINES] sbd_with_a_disk_protects_two_node,
-        [MACHINES] a_crash_is_not_followed_by_a_token_timeout,
     ];
     if rounds().is_some() {
         tests.extend(system_tests![
@@ -38,9 +37,9 @@ pub(super) fn tests() -> Vec<Test> {
             [MACHINES] power_fencing_protects_a_pair_with_an_arbiter,
             [MACHINES] diskless_sbd_protects_three_nodes_with_fast_detection,
             [MACHINES] diskless_sbd_protects_a_pair_with_fast_detection,
-            [MACHINES] a_start_after_a_crash_waits_only_for_a_fence_agent,
-            [MACHINES] promotion_is_sooner_than_with_corosync_by_default,
-            [MACHINES] promotion_is_sooner_than_with_corosync_with_a_long_token,
+            [MACHINES] a_start_after_a_crash_does_not_wait_for_a_fence_agent,
+            [MACHINES] promotion_after_a_crash_is_as_soon_as_with_corosync_by_default,
+            [MACHINES] promotion_after_a_crash_is_as_soon_as_with_corosync_with_a_long_token,
         ]);
     }
     tests
@@ -119,65 +118,31 @@ fn power_fencing_protects_a_pair_with_an_arbiter() {
     survive(Setup::new(Power, Arbiter), &[]);
 }
 
-/// A daemon that came back would be in the ring when its power is switched off, and the ring would
-/// wait a minute for it. The unit of corosync-qdevice restarts after a failure, and starts
-/// corosync.service with it.
-fn a_crash_is_not_followed_by_a_token_timeout() {
-    let promotion = promotion_times(
-        Setup {
-            totem: LONG_TOKEN,
-            ..Setup::new(Power, Qdevice)
-        },
-        1,
-    )[0];
-    assert!(promotion < Duration::from_secs(50), "{promotion:?}");
-}
-
-fn a_start_after_a_crash_waits_only_for_a_fence_agent() {
+fn a_start_after_a_crash_does_not_wait_for_a_fence_agent() {
     const CRASH: &str = "systemctl kill --kill-whom=main --signal=KILL corosync; \
                          while systemctl is-active corosync; do :; done";
-    const SAYS_WHY: &str = "systemctl status corosync | grep 'so that this node can be fenced'";
+    const START: &str =
+        "systemctl start corosync && ! journalctl -u corosync-start-delay | grep waiting";
+    on_testbed(Setup::new(Power, ThreeNodes), |testbed| {
+        testbed.machines.run(1, CRASH);
+        testbed.machines.run(1, START);
+        Ok(())
+    });
+}
+
+fn promotion_after_a_crash_is_as_soon_as_with_corosync_by_default() {
+    compare_promotion(Setup::new(Power, TwoNode), 5);
+}
+
+fn promotion_after_a_crash_is_as_soon_as_with_corosync_with_a_long_token() {
     let setup = Setup {
-        agent_seconds: 50,
-        ..Setup::new(Power, ThreeNodes)
+        totem: LONG_TOKEN,
+        ..Setup::new(Power, TwoNode)
     };
-    for (change, waits) in [
-        ("true", true),
-        ("crm_attribute --name stonith-enabled --update false", false),
-    ] {
-        on_testbed(setup, |testbed| {
-            testbed.operate(1, change)?;
-            testbed.machines.run(1, CRASH);
-            if waits {
-                testbed
-                    .machines
-                    .run(1, "systemctl --no-block start corosync");
-                return testbed.await_condition(1, SAYS_WHY);
-            }
-            let start =
-                "systemctl start corosync && ! journalctl -u corosync-start-delay | grep waiting";
-            testbed.machines.run(1, start);
-            Ok(())
-        });
-    }
+    compare_promotion(setup, 3);
 }
 
-fn promotion_is_sooner_than_with_corosync_by_default() {
-    compare_promotion(Setup::new(Power, TwoNode), 5, 0.55);
-}
-
-fn promotion_is_sooner_than_with_corosync_with_a_long_token() {
-    compare_promotion(
-        Setup {
-            totem: LONG_TOKEN,
-            ..Setup::new(Power, TwoNode)
-        },
-        3,
-        0.15,
-    );
-}
-
-fn compare_promotion(setup: Setup, trials: usize, ratio_max: f64) {
+fn compare_promotion(setup: Setup, trials: usize) {
     let times = promotion_times(setup, trials);
     let ours = times[trials / 2];
     let theirs = promotion_times(
@@ -189,7 +154,8 @@ fn compare_promotion(setup: Setup, trials: usize, ratio_max: f64) {
     )[trials / 2];
     let ratio = ours.div_duration_f64(theirs);
     println!("median: {setup}: {ours:.1?}; corosync: {theirs:.1?}; ratio {ratio:.2}");
-    assert!(ratio <= ratio_max, "{times:?}");
+    // Both times vary by a tenth with the phase of the timers.
+    assert!(ratio <= 1.2, "{times:?}");
 }
 
 /// From `kill -9` to the first write of the other node, with a fence agent that needs 5 s.
@@ -222,6 +188,11 @@ fn survive(setup: Setup, sample: &[Fault]) {
         |rounds| Fault::all(setup.topology).repeat(rounds),
     );
     on_testbed(setup, |testbed| {
+        let mode = match setup.fencing {
+            DisklessSbd => "diskless sbd: if this node is evicted",
+            Power | SbdWithDisk => "left to Pacemaker",
+        };
+        testbed.await_condition(1, &format!("corosyncctl status | grep 'Fencing: *{mode}'"))?;
         faults
             .iter()
             .try_for_each(|&fault| trial(testbed, setup, fault).map(drop))
@@ -256,13 +227,13 @@ fn trial(testbed: &mut Testbed, setup: Setup, fault: Fault) -> Result<Option<Fai
     };
     println!("trial: {setup}: {fault:?}: {text}");
     if setup.flavour == Flavour::Ours && matches!(result, Ok(Some(_))) {
-        check_story(testbed, setup, fault);
+        check_story(testbed, fault);
     }
     result
 }
 
 /// The newest incident has the cause, the fencing and the promotion.
-fn check_story(testbed: &Testbed, setup: Setup, fault: Fault) {
+fn check_story(testbed: &Testbed, fault: Fault) {
     let survivor = testbed.writer().node;
     let history = testbed.machines.run(survivor, "corosyncctl history");
     let story = history
@@ -271,11 +242,9 @@ fn check_story(testbed: &Testbed, setup: Setup, fault: Fault) {
     let story = story.unwrap_or_else(|| panic!("no fencing in:\n{history}"));
     println!("{story}");
     let is_crash = matches!(fault, Fault::Crash | Fault::CrashForGood);
-    // No crash notice is sent under diskless sbd, so the others see only silence.
-    let is_notified = is_crash && setup.fencing != DisklessSbd;
-    assert!(!is_notified || story.contains("crashed"), "{history}");
+    // No crash notice is sent under Pacemaker, so the others see only silence.
     let has_waited = story.contains("no messages were delivered for");
-    assert!(!is_crash || is_notified || has_waited, "{history}");
+    assert!(!is_crash || has_waited, "{history}");
     assert!(story.contains("db was promoted on node"), "{history}");
     assert!(!story.contains(" times in "), "{history}");
 }
