@@ -3,10 +3,10 @@
 //! `FROM` and `SEEDS` select the random rounds of each cluster. `WRITES` has rounds to repeat, and
 //! `WRITES_ROUNDS` says how often. Debian's corosync is only measured.
 
-use std::{env, time::Duration};
+use std::{env, process::Command, time::Duration};
 
 use lab::{
-    Flavour,
+    Flavour, NodeNumber,
     faults::Round,
     proxmox::{
         Setup, Testbed,
@@ -31,6 +31,7 @@ pub(super) fn tests() -> Vec<Test> {
         [MACHINES, DISKS] random_faults_are_measured_on_corosync,
         [MACHINES, DISKS] an_outdated_pmxcfs_never_writes_alone,
         [MACHINES, DISKS] a_writer_that_is_cut_off_loses_no_write,
+        [MACHINES] a_minority_of_five_nodes_undoes_no_lock,
         [MACHINES] pmxcfs_rejoins_after_a_stall_of_its_daemon,
     ]
 }
@@ -101,6 +102,50 @@ fn pmxcfs_rejoins_after_a_stall_of_its_daemon() {
             node,
             &format!("! journalctl --unit pve-cluster | grep -E '{OLD_EVENT}'"),
         );
+    }
+}
+
+/// Of node 4's last writes, only node 5 gets any. The majority then makes a single one.
+fn a_minority_of_five_nodes_undoes_no_lock() {
+    let mut bed = Testbed::start(Setup::new(5));
+    let (majority, minority) = ([1, 2, 3], [4, 5]);
+    for node in bed.nodes() {
+        bed.mark_faulty(node);
+        bed.run(node, "systemctl stop writer");
+    }
+    for trial in 0..3 {
+        let directories = format!("$(seq -f /etc/pve/priv/{trial}-%g 4)");
+        bed.run(4, &format!("mkdir {directories}"));
+        // The token still passes. The ring needs longer than this to find another way for the writes.
+        filter(&bed, &majority, DROP_LARGE);
+        let burst = format!(
+            "for parent in {directories}; do mkdir $parent/$(printf %0240d 0) & done; wait"
+        );
+        let burst = bed.spawn(4, &burst);
+        bed.observe(Duration::from_millis(300));
+        bed.machines.network().cut(&minority, &majority);
+        filter(&bed, &majority, "delete table ip narrow");
+        bed.await_condition(1, "corosync-quorumtool -s | grep 'Nodes: *3$'");
+        let lock = format!("/etc/pve/priv/lock/trial-{trial}");
+        bed.await_condition(1, &format!("mkdir {lock}"));
+
+        bed.machines.network().heal();
+        bed.machines.wait_ring(&bed.nodes());
+        for node in [5, 4, 1] {
+            bed.await_condition(node, "timeout 5 touch /etc/pve/nudges/0");
+            bed.run(node, &format!("ls {lock}"));
+        }
+        bed.finish(burst);
+    }
+}
+
+const DROP_LARGE: &str = "table ip narrow { chain input { type filter hook input priority 0; meta length > 250 drop; }; }";
+
+fn filter(bed: &Testbed, nodes: &[NodeNumber], rules: &str) {
+    for &node in nodes {
+        let namespace = bed.machines.network().node(node);
+        let status = namespace.enter(|| Command::new("nft").arg(rules).status());
+        assert!(status.expect("run nft").success(), "{rules}");
     }
 }
 
