@@ -86,6 +86,8 @@ pub(crate) struct Gather {
     /// Before this, no ring is proposed without all members of the installed one: after a pause the
     /// links have to come up again.
     listens_until: Instant,
+    /// The member whose restart has ended the installed ring.
+    restarted: Option<NodeId>,
 }
 
 /// What a join contains. Any change must be announced to the others.
@@ -122,6 +124,10 @@ impl Gather {
             join_pending: false,
             not_before: common.now,
             listens_until: common.now,
+            restarted: match cause {
+                GatherCause::Restarted(node) => Some(node),
+                _ => None,
+            },
         };
         gather.consider(common, peers.into_iter().chain(without));
         gather.consider(common, common.installed.members.iter().copied());
@@ -496,6 +502,14 @@ impl Gather {
     /// member reaches. Links come up and break pair by pair, so the missing ones get a short grace
     /// period.
     fn may_still_be_linked(&self, common: &Common) -> bool {
+        // A restart shows before the new daemon's links are up. Without this wait, clients would see
+        // a view without the node, and then a merge.
+        if let Some(node) = self.restarted
+            && self.chosen.iter().all(|member| member.node != node)
+            && common.now.since(self.began) < common.settings.listen
+        {
+            return true;
+        }
         let near = |member| {
             self.chosen
                 .iter()

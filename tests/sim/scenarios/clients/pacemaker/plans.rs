@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use protocol::crypto::{ClusterKey, Protection};
 use sim::{
+    network::Quality,
     pacemaker::{Round, RoundResult, Stacks},
     seed,
     world::{Options, Timing, World},
@@ -73,12 +75,21 @@ pub(crate) fn a_restarted_daemon_waits_for_its_controller() {
     for has_controller in [true, false] {
         let options = Options {
             timing: Timing::migrated(3),
+            // The exchange of keys then takes longer than a ring of the others.
+            protection: Protection::Aes256Gcm(ClusterKey(vec![7; 128].into())),
             ..Options::default()
         };
         let mut world = World::started(seed!(), ["a", "b", "c"], options);
         world.run_until_operational();
         let before = world.rings_told();
         world.crash("a");
+        let slow = Quality {
+            delay: Duration::from_millis(25),
+            ..Quality::default()
+        };
+        for peer in [1, 2] {
+            world.network().set_path(0, peer, slow);
+        }
         world.restart_under_pacemaker(0);
         world.run_for(Duration::from_secs(2));
         assert!(world.nodes()[0].ready, "Pacemaker starts only then");
@@ -92,5 +103,6 @@ pub(crate) fn a_restarted_daemon_waits_for_its_controller() {
             world.run_for(Duration::from_secs(4));
         }
         assert_eq!(world.members_at("a"), ["a", "b", "c"]);
+        assert_eq!(world.most_rings_since(&before, ["b", "c"]), 1);
     }
 }
