@@ -90,7 +90,7 @@ pub(crate) fn unsafe_settings_of_sbd_are_repaired_on_both_daemons() {
         };
         on_testbed(setup, |testbed| {
             if flavour == Flavour::Ours {
-                await_doctor(testbed, "critical.*is silent for 7000 ms")?;
+                await_doctor(testbed, "critical.*is silent for 7020 ms")?;
                 repair(testbed, &Remedy::DetectPatiently)?;
                 for change in ["failure_detection fast", "peer_timeout 1000"] {
                     let answer =
