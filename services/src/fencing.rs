@@ -3,17 +3,17 @@
 //!
 //! | behaviour | trigger | harm prevented | tested with | mutation |
 //! |---|---|---|---|---|
-//! | peers do not learn of a crash early: no notice, and a restarted daemon is silent until its controller is back | Pacemaker or diskless sbd runs | Resources start elsewhere while they still run here. | A, B | `CrashNoticeUnderPacemaker`, `RestartBeforeController` |
-//! | the controller hears of a lost quorum later | the ring cannot deliver | Its outdated "no quorum" gets healthy nodes reset. | A, B | `ControllerHearsLeaseGap` |
-//! | a ring without the majority first; the ring does this for every client | this node was evicted | The controller acts on the others' loss with quorum. | A, B | `EvictedMergesAtOnce` |
-//! | the merge waits until that ring's events are read | the same | The controller erases the others' promotion scores. | A, B | `RejoinBeforeRead` |
-//! | an evicted node exits: see [`evictions`] | diskless sbd | Quorum ends sbd's countdown, but not the others' wait. | A, B | `EvictedNodeRejoins` |
-//! | sbd gets no sign of life, and a view without quorum is an exit | diskless sbd, after a pause | The countdown starts again, and ends after that wait. | A, B | `SbdReassuredAfterPause` |
-//! | the fencer's events wait: see [`fencer_delay`] | diskless sbd, an eviction | With 5 s and 10 s, the wait ends before the reset. | A, B | `FencerNotDelayed` |
-//! | a returning quorum waits for stragglers | the same | After a dead switch, the last ports' nodes are reset. | A, B | `StragglersEvicted` |
+//! | peers do not learn of a crash early: no notice, and a restarted daemon is silent until its controller is back | Pacemaker or diskless sbd runs | Resources start elsewhere while they still run here. | Debian 12 | `CrashNoticeUnderPacemaker`, `RestartBeforeController` |
+//! | the controller hears of a lost quorum later | the ring cannot deliver | Its outdated "no quorum" gets healthy nodes reset. | Debian 12 | `ControllerHearsLeaseGap` |
+//! | a ring without the majority first; the ring does this for every client | this node was evicted | The controller acts on the others' loss with quorum. | Debian 12 | `EvictedMergesAtOnce` |
+//! | the merge waits until that ring's events are read | the same | The controller erases the others' promotion scores. | Debian 12 | `RejoinBeforeRead` |
+//! | an evicted node exits: see [`evictions`] | diskless sbd | Quorum ends sbd's countdown, but not the others' wait. | Debian 12 | `EvictedNodeRejoins` |
+//! | sbd gets no sign of life, and a view without quorum is an exit | diskless sbd, after a pause | The countdown starts again, and ends after that wait. | Debian 12 | `SbdReassuredAfterPause` |
+//! | the fencer's events wait: see [`fencer_delay`] | diskless sbd, an eviction | With 5 s and 10 s, the wait ends before the reset. | Debian 12 | `FencerNotDelayed` |
+//! | a returning quorum waits for stragglers | the same | After a dead switch, the last ports' nodes are reset. | Debian 12 | `StragglersEvicted` |
 //!
-//! A is Debian 12, with Pacemaker 2.1.5 and sbd 1.5.2. B is Debian 13, with Pacemaker 3.0.0 and the
-//! same sbd.
+//! Debian 12 has Pacemaker 2.1.5. Pacemaker 3 has run only random rounds, which need not have
+//! reached each behaviour.
 
 mod evictions;
 mod fencer_delay;
