@@ -213,14 +213,18 @@ impl Server {
     /// Sends the reply to a client's request. Does nothing if the client is gone.
     pub fn reply(&mut self, client: ClientId, reply: &Reply) {
         if let Some(connection) = self.slots.get_mut(client) {
+            // A client may look for the events of its request as soon as it has the reply.
+            if connection.is_dirty {
+                ring_doorbells(&self.epoll, connection);
+            }
             let result = connection.reply(reply, &mut self.shared.memory);
             self.cut_off_if(client, result);
         }
     }
 
     /// Sends an event to the client, or queues it until the client has read the earlier ones. Its
-    /// doorbell rings at the next [`Self::flush`]. Does nothing if the client is gone. If more
-    /// events are queued than [`Limits`] allow, the client is disconnected.
+    /// doorbell rings at the next reply or [`Self::flush`]. Does nothing if the client is gone. If
+    /// more events are queued than [`Limits`] allow, the client is disconnected.
     ///
     /// Delivering a message to many clients is slow, because each gets a copy. So each call to
     /// [`Self::poll`] or [`Self::catch_up`] allows only a limited volume of events. The rest are

@@ -679,6 +679,30 @@ fn the_read_position_moves_with_each_event_until_none_from_a_group_is_left() {
 }
 
 #[test]
+fn an_event_is_signalled_before_the_reply_that_follows_it() {
+    let running = Running::start("signalled", Transport::SharedMemory, Limits::default());
+    let (client, id) = running.join();
+    let readiness = client.events.readiness();
+    let socket = readiness
+        .as_fd()
+        .try_clone_to_owned()
+        .expect("a descriptor");
+    let ready = running.with(move |server| {
+        let ring = Event::Cpg(cpg::Event::TotemConfigurationChange {
+            ring: crate::message::RingId::default(),
+            members: vec![1],
+        });
+        server.notify(id, &ring);
+        server.reply(id, &Reply::Cpg(cpg::Reply::LocalGet { nodeid: 1 }));
+        poll(
+            &mut [PollFd::new(&socket, PollFlags::IN)],
+            Some(&Timespec::default()),
+        )
+    });
+    assert_eq!(ready, Ok(1));
+}
+
+#[test]
 fn the_server_sees_whether_a_client_has_read_its_events() {
     let running = Running::start("unread", Transport::SharedMemory, Limits::default());
     let (mut client, id) = running.join();
