@@ -9,7 +9,7 @@
 //! | the merge waits until that ring's events are read | the same | The controller erases the others' promotion scores. | Debian 12 | `RejoinBeforeRead` |
 //! | an evicted node exits: see [`evictions`] | diskless sbd | Quorum ends sbd's countdown, but not the others' wait. | Debian 12 | `EvictedNodeRejoins` |
 //! | sbd gets no sign of life, and a view without quorum is an exit | diskless sbd, after a pause | The countdown starts again, and ends after that wait. | Debian 12 | `SbdReassuredAfterPause` |
-//! | the fencer's events wait: see [`fencer_delay`] | diskless sbd, an eviction | With 5 s and 10 s, the wait ends before the reset. | Debian 12 | `FencerNotDelayed` |
+//! | the fencer's messages wait: see [`fencer_delay`] | diskless sbd, an eviction | With 5 s and 10 s, the wait ends before the reset. | Debian 12 | `FencerNotDelayed` |
 //! | a returning quorum waits for stragglers | the same | After a dead switch, the last ports' nodes are reset. | Debian 12 | `StragglersEvicted` |
 //!
 //! Debian 12 has Pacemaker 2.1.5. Pacemaker 3 has run only random rounds, which need not have

@@ -9,12 +9,12 @@
 
 use std::time::Duration;
 
-use ipc::message::ClientId;
+use ipc::message::{ClientId, Event, cpg};
 use protocol::Instant;
 
 use crate::node::effect::Effect;
 
-/// Holds back the events of the local fencer, in their order.
+/// Holds back the messages for the local fencer. All its events keep their order.
 #[derive(Debug, Default)]
 pub(super) struct FencerDelay {
     /// The fencer's connections. Empty unless a delay is running.
@@ -34,6 +34,12 @@ impl FencerDelay {
     /// Returns the effect, unless it has to wait.
     pub(super) fn filter(&mut self, effect: Effect) -> Option<Effect> {
         match &effect {
+            // The fencer expects an answer from each peer that it knows of. If it still counted the
+            // lost one, it could wait 72 s for a peer that has started since, and was never asked.
+            Effect::Notify {
+                event: Event::Cpg(cpg::Event::ConfigurationChange { .. }),
+                ..
+            } if self.held.is_empty() => Some(effect),
             Effect::Notify { client, .. } if self.clients.contains(client) => {
                 self.held.push(effect);
                 None

@@ -251,9 +251,27 @@ fn has_heard_of_loss(net: &Net, listener: u64, victim: u32) -> bool {
     })
 }
 
+/// The fencer of node 2 sends a query. Returns whether it gets one back at once, which would start
+/// its wait.
+fn can_start_fencing(net: &mut Net) -> bool {
+    let query = cpg::Request::Multicast {
+        guarantee: 2,
+        message: b"query".to_vec().into(),
+    };
+    net.ask(2, FENCER, query);
+    net.run_for(Duration::from_millis(50));
+    net.effects[&2].iter().any(|effect| match effect {
+        Effect::Notify {
+            client,
+            event: Event::Cpg(cpg::Event::Deliver { .. }),
+        } => client.0 == FENCER,
+        _ => false,
+    })
+}
+
 /// sbd starts to count only when its Pacemaker has the new view.
 #[test]
-fn a_node_that_loses_its_paths_one_by_one_is_alone_well_before_a_fencer_knows() {
+fn a_node_that_loses_its_paths_one_by_one_is_alone_well_before_a_fencer_waits() {
     for (victim, first) in [(1, 2), (1, 3), (3, 1), (3, 2)] {
         for ms in (0..=7_000).step_by(500) {
             let case = format!("node {victim} lost node {first} first, by {ms} ms");
@@ -274,11 +292,14 @@ fn a_node_that_loses_its_paths_one_by_one_is_alone_well_before_a_fencer_knows() 
             net.run_for(Duration::from_millis(1_500));
             let is_quorate = net.executive(2).inspect().quorate_in(net.now()).is_some();
             assert!(
-                !(is_quorate && has_heard_of_loss(&net, FENCER, victim)),
+                !(is_quorate
+                    && has_heard_of_loss(&net, FENCER, victim)
+                    && can_start_fencing(&mut net)),
                 "{case}"
             );
             net.run_for(SETTLED * 3);
             assert!(has_heard_of_loss(&net, FENCER, victim), "{case}");
+            assert!(can_start_fencing(&mut net), "{case}");
         }
     }
 }
@@ -290,7 +311,8 @@ fn other_clients_than_the_fencer_stall_no_longer_than_token_and_consensus() {
     net.isolate(3);
     net.run_for(Duration::from_millis(3_650 + 4_380));
     assert!(has_heard_of_loss(&net, SBD, 3));
-    assert!(!has_heard_of_loss(&net, FENCER, 3));
+    assert!(has_heard_of_loss(&net, FENCER, 3));
+    assert!(!can_start_fencing(&mut net));
 }
 
 #[test]
