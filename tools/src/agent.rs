@@ -23,7 +23,7 @@ use rustix::time::{ClockId, clock_gettime};
 #[derive(Debug, Parser)]
 #[command(name = "corosync-agent", version)]
 enum Task {
-    /// Delay the start of the daemon while this node may be about to be fenced.
+    /// Delay the start of the daemon or of pacemaker while this node may be about to be fenced.
     AwaitFencing,
     /// Delay the stop of sbd while it may have to reset this node.
     AwaitReset,

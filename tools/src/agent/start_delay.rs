@@ -8,6 +8,8 @@
 //!   countdown. `corosync-start-delay.service` delays the start.
 //! - **A stop or restart** by a script or an administrator. systemd would stop sbd, while the other
 //!   nodes count on the reset. `corosync-sbd-guard.service` delays that stop.
+//!
+//! The first also applies to a Pacemaker that was killed beside a running daemon.
 
 use std::{fs, path::Path, thread, time::Duration};
 
@@ -17,7 +19,7 @@ use super::{
     unit::{COROSYNC, PACEMAKER, SBD, Unit},
     uptime,
 };
-use crate::{Failure, say};
+use crate::{Failure, local_daemon::Daemon, say};
 
 /// Enough for a fence agent and the usual delay in a pair.
 const FENCE_AGENT_MAX: Duration = Duration::from_secs(30);
@@ -31,12 +33,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// An environment file of `corosync.service`.
 const START_ENVIRONMENT: &str = "/run/corosync-start.env";
 
-/// Returns when the daemon may start, and tells it whether resources may have outlived the last one.
+/// Returns when the daemon or Pacemaker may start. Tells the daemon whether resources may have
+/// outlived the last one.
 pub(super) fn await_fencing() -> Result<(), Failure> {
+    if COROSYNC.is_active()? {
+        return await_reset_for_pacemaker();
+    }
     let ended = time_of(COROSYNC, "ActiveExit")?;
     // An orderly stop ends both units, so sbd is not older than the end of the daemon.
     if has_sbd_outlived(ended)? {
-        wait_for_sbd(ended)?;
+        wait_for_sbd("the daemon", ended)?;
     }
     let answer = if had_pacemaker(ended)? { "yes" } else { "no" };
     fs::write(
@@ -44,6 +50,29 @@ pub(super) fn await_fencing() -> Result<(), Failure> {
         format!("COROSYNC_ENDED_UNDER_PACEMAKER={answer}\n"),
     )
     .map_err(|error| Failure::new(format_args!("cannot write {START_ENVIRONMENT}: {error}")))
+}
+
+/// The other nodes begin their wait when this node's controller is gone. A new Pacemaker would end
+/// the countdown of diskless sbd, but not that wait.
+fn await_reset_for_pacemaker() -> Result<(), Failure> {
+    if !Sbd::of_this_machine().is_some_and(|sbd| sbd.is_diskless) {
+        return Ok(());
+    }
+    // CLD_KILLED and CLD_DUMPED. Unlike the unit's result, they survive `systemctl reset-failed`.
+    let was_killed = matches!(PACEMAKER.property("ExecMainCode")?.as_str(), "2" | "3");
+    let ended = time_of(PACEMAKER, "ActiveExit")?;
+    // If only the main process was killed, its successor adopts the others, and nobody is fenced.
+    if was_killed && has_sbd_outlived(ended)? && !has_controller().unwrap_or(false) {
+        wait_for_sbd("pacemaker", ended)?;
+    }
+    Ok(())
+}
+
+fn has_controller() -> Result<bool, Failure> {
+    let daemon = Daemon::default();
+    let node = daemon.cfg()?.local_get()?;
+    let nodes = daemon.groups()?.remove("crmd").unwrap_or_default();
+    Ok(nodes.contains(&node))
 }
 
 /// Returns when sbd may stop.
@@ -54,17 +83,17 @@ pub(super) fn await_reset() -> Result<(), Failure> {
     }
     let ended = time_of(COROSYNC, "ActiveExit")?;
     if had_pacemaker(ended)? && has_sbd_outlived(ended)? {
-        wait_for_sbd(ended)?;
+        wait_for_sbd("the daemon", ended)?;
     }
     Ok(())
 }
 
-/// Waits while sbd runs, until it must have reset the node whose daemon has `ended`.
-fn wait_for_sbd(ended: Duration) -> Result<(), Failure> {
+/// Waits while sbd runs, until it must have reset the node whose `program` has `ended`.
+fn wait_for_sbd(program: &str, ended: Duration) -> Result<(), Failure> {
     let until = ended + reset_max();
     if uptime() < until {
         say(&format!(
-            "the daemon has ended while {} was running: waiting up to {} s, so that this node can \
+            "{program} has ended while {} was running: waiting up to {} s, so that this node can \
              be fenced",
             SBD.0,
             until.saturating_sub(uptime()).as_secs()

@@ -36,6 +36,7 @@ pub(super) fn tests() -> Vec<Test> {
         [MACHINES, DISKS] a_common_pause_costs_no_node_under_power_fencing,
         [MACHINES, DISKS] a_stalled_daemon_that_stays_cut_off_is_reset_in_time,
         [MACHINES, DISKS] a_frozen_machine_that_stays_cut_off_is_reset_in_time,
+        [MACHINES, DISKS] a_pacemaker_that_is_killed_and_restarted_gives_no_second_writer,
         [MACHINES, DISKS] the_judge_notices_a_broken_fence_agent,
     ]
 }
@@ -110,6 +111,15 @@ fn pause_and_cut(kind: &str) {
     let least = margins.min().expect("the resource has moved");
     log(&format!("{kind} and cut: the least margin is {least:.1?}"));
     assert_kept(&[series]);
+}
+
+fn a_pacemaker_that_is_killed_and_restarted_gives_no_second_writer() {
+    let rounds = [
+        "db:2 app-crash:2:1:0",
+        "db:2 app-crash:2:3:0",
+        "db:1 app-crash:1:2:0",
+    ];
+    assert_kept(&[play("migrated sbd three", &rounds)]);
 }
 
 fn the_judge_notices_a_broken_fence_agent() {
