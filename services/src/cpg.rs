@@ -11,17 +11,8 @@
 //! every node cancels the message at that join. The sender learns this from the reply to its last
 //! fragment, which waits until that fragment is delivered.
 //!
-//! Behaviour towards clients is that of corosync 3.1 (cpg_overview(3) and the pages it names), with
-//! these differences:
-//!
-//! - The process id of a member is the kernel's, unless the client manages the cluster or belongs
-//!   to pacemaker.
-//! - A user that neither manages the cluster nor belongs to pacemaker may join a limited number of
-//!   times in a second.
-//! - A leave request leaves the group that the connection joined. The group and process in the
-//!   request are ignored.
-//! - Fragments must add up to the length that the first fragment announced.
-//! - Only a join interrupts a message in fragments. A leave does not.
+//! Behaviour towards clients is that of corosync 3.1 (cpg_overview(3) and the pages it names).
+//! `docs/reference/compatibility.md` lists the differences.
 
 mod connection;
 #[cfg(fuzzing)]
@@ -426,6 +417,14 @@ impl Cpg {
         }
         let same =
             |membership: &Membership| membership.pid == pid && Some(membership.group) == group;
+        // Only the client's own connections count, or another user could block its join.
+        let has_left = |other: &Connection| {
+            other.caller.process.uid == connection.caller.process.uid
+                && matches!(&other.state, JoinState::Left(membership) if same(membership))
+        };
+        if self.connections.values().any(has_left) {
+            return CsError::Exist;
+        }
         let holder = self
             .connections
             .iter()
@@ -474,7 +473,7 @@ impl Cpg {
             JoinState::Unjoined => {}
             // A client that stops reading when it leaves relies on this error, and reconnects. On
             // the old connection, it would take the event of its last leave for a new one.
-            JoinState::Left => return CsError::Exist,
+            JoinState::Left(_) => return CsError::Exist,
             JoinState::JoinStarted(_) | JoinState::Joined(_) => return CsError::Exist,
             // libcpg retries a busy request immediately. Before the first ring, that could take
             // long.
@@ -503,7 +502,9 @@ impl Cpg {
             return CsError::BadHandle;
         };
         match connection.state {
-            JoinState::Unjoined | JoinState::LeaveStarted(_) | JoinState::Left => CsError::NotExist,
+            JoinState::Unjoined | JoinState::LeaveStarted(_) | JoinState::Left(_) => {
+                CsError::NotExist
+            }
             // The leave follows the join. corosync returns "busy" here, and libcpg retries a busy
             // request immediately. The join of a node that waits for its network could take long.
             JoinState::JoinStarted(membership) | JoinState::Joined(membership) => {
@@ -815,8 +816,10 @@ impl Cpg {
         announce(group, MembershipChange::Left(reason, &[process]), out);
         if process.node == self.node {
             group.unlisten(client);
-            if let Some(connection) = self.connections.get_mut(&client) {
-                connection.state = JoinState::Left;
+            if let Some(connection) = self.connections.get_mut(&client)
+                && let Some(&membership) = connection.state.membership()
+            {
+                connection.state = JoinState::Left(membership);
                 if mutant!(SecondJoinAccepted) {
                     connection.state = JoinState::Unjoined;
                 }

@@ -37,8 +37,9 @@ pub(super) enum JoinState {
     /// The leave was sent and is not delivered yet. The client may not send; from the delivery of
     /// its join on, it still receives all messages.
     LeaveStarted(Membership),
-    /// The leave was delivered.
-    Left,
+    /// The leave was delivered. The process can join that group again when it has closed this
+    /// connection.
+    Left(Membership),
 }
 
 /// The group and the process id that a client gave in its join request.
@@ -93,7 +94,7 @@ impl JoinState {
     /// The membership from the join request until the leave is delivered.
     pub(super) fn membership(&self) -> Option<&Membership> {
         match self {
-            Self::Unjoined | Self::Left => None,
+            Self::Unjoined | Self::Left(_) => None,
             Self::JoinStarted(membership)
             | Self::Joined(membership)
             | Self::LeaveStarted(membership) => Some(membership),
@@ -104,7 +105,7 @@ impl JoinState {
     pub(super) fn sender(&self) -> Option<&Membership> {
         match self {
             Self::JoinStarted(membership) | Self::Joined(membership) => Some(membership),
-            Self::Unjoined | Self::LeaveStarted(_) | Self::Left => None,
+            Self::Unjoined | Self::LeaveStarted(_) | Self::Left(_) => None,
         }
     }
 }

@@ -62,6 +62,9 @@ fn a_connection_cannot_join_again_after_its_leave() {
     bus.settle();
     assert_eq!(bus.join(a, "g", 10), CsError::Exist);
     assert_eq!(bus.join(a, "h", 10), CsError::Exist);
+    let other = bus.connect(1);
+    assert_eq!(bus.join(other, "g", 10), CsError::Exist);
+    bus.gone(a);
     let again = bus.member(1, "g", 10);
     assert_eq!(bus.members(again, "g"), [(1, 10)]);
 }
