@@ -33,7 +33,7 @@ pub(super) const OVERLAPS_MAX: usize = 8;
 /// An iteration over the keys. It sees changes that are made while it is open.
 #[derive(Debug)]
 struct KeyIteration {
-    /// `None`: the prefix cannot start a key, so the iteration is empty.
+    /// `None`: the iteration has reached its end, or no key can have its prefix.
     prefix: Option<String>,
     /// The key that the last step returned.
     index: Option<Key>,
@@ -106,7 +106,10 @@ impl Connection {
             .prefix
             .as_deref()
             .and_then(|prefix| map.next(prefix, iteration.index.as_ref()));
-        let (key, value) = next.ok_or(CsError::NoSections)?;
+        let Some((key, value)) = next else {
+            iteration.prefix = None;
+            return Err(CsError::NoSections);
+        };
         iteration.index = Some(key.clone());
         Ok((key, value))
     }

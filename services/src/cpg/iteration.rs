@@ -40,9 +40,12 @@ impl Iteration {
         iteration
     }
 
-    /// The next entry. `None`: the iteration is at its end.
+    /// The next entry. `None`: the iteration is at its end. As in corosync, it then starts again.
     pub(super) fn next(&mut self) -> Option<(GroupName, Address)> {
-        let &(name, process) = self.entries.get(self.index)?;
+        let Some(&(name, process)) = self.entries.get(self.index) else {
+            self.index = 0;
+            return None;
+        };
         self.index += 1;
         let none = Address {
             nodeid: 0,
