@@ -137,7 +137,7 @@ impl Connection {
         track_type: i32,
         instance: u64,
     ) -> Result<u64, CsError> {
-        if track_type & !track::ALL != 0 {
+        if self.map == MapId::Icmap && track_type & !track::ALL != 0 {
             return Err(CsError::InvalidParam);
         }
         // Keys of statistics appear and disappear with their objects, so a prefix must be tracked
