@@ -64,12 +64,9 @@ impl QuorumDevice {
         self.local.name()
     }
 
-    /// The name of a member's device.
-    pub(super) fn name_at(&self, node: u32) -> Option<&DeviceName> {
-        if node == self.this.node.get() {
-            return self.name();
-        }
-        self.names.get(&NodeId::new(node)?)
+    /// The name under which any member has registered its device. There is only one.
+    pub(super) fn shared_name(&self) -> Option<&DeviceName> {
+        self.name().or(self.names.values().next())
     }
 
     pub(super) fn reconfigure(
@@ -154,8 +151,27 @@ impl QuorumDevice {
         }
     }
 
+    /// A member's new name for the device was delivered. It applies to all members.
+    pub(super) fn handle_rename(&mut self, name: &DeviceName) {
+        for known in self.names.values_mut() {
+            known.clone_from(name);
+        }
+        if self.name().is_some() {
+            self.local.rename(name.clone());
+        }
+    }
+
     /// The state of a member's device was delivered.
-    pub(super) fn handle_state(&mut self, sender: NodeId, route: Route, out: &mut Outbox) {
+    pub(super) fn handle_state(
+        &mut self,
+        sender: NodeId,
+        state: Device,
+        route: Route,
+        out: &mut Outbox,
+    ) {
+        if !state.registered {
+            self.names.remove(&sender);
+        }
         if sender == self.this.node && self.local.announced() {
             self.announce(route, out);
         }
@@ -260,7 +276,7 @@ impl QuorumDevice {
                 self.local.check(old.as_ref())?;
                 let new = new.ok_or(CsError::InvalidParam)?;
                 self.local.rename(new.clone());
-                route.multicast(&VoteMessage::Register(new), out);
+                route.multicast(&VoteMessage::Rename(new), out);
             }
             Request::QdevicePoll {
                 name,

@@ -42,6 +42,7 @@ impl Route {
         };
         let guarantee = match message {
             VoteMessage::Register(_)
+            | VoteMessage::Rename(_)
             | VoteMessage::LeaseLength(_)
             | VoteMessage::Addresses(_)
             | VoteMessage::SecretRequest(_)

@@ -131,7 +131,7 @@ impl Roster {
             quorum: verdict.quorum,
             flags,
             qdevice_votes: listed_device_votes.unwrap_or(voter_set.rules().device_votes),
-            qdevice_name: local_device.name_at(nodeid).cloned(),
+            qdevice_name: local_device.shared_name().cloned(),
         })
     }
 }
