@@ -105,6 +105,14 @@ impl VoteClients {
     pub(super) fn announce_expected(&mut self, expected_votes: u32, out: &mut Outbox) {
         if self.expected_votes != expected_votes {
             self.expected_votes = expected_votes;
+            self.confirm_expected(expected_votes, out);
+        }
+    }
+
+    /// Sends the expected votes, if they have this value. As in corosync, a client that sets them
+    /// gets its callback even if nothing changes.
+    pub(super) fn confirm_expected(&self, expected_votes: u32, out: &mut Outbox) {
+        if self.expected_votes == expected_votes {
             self.notify(out, |context| Event::ExpectedVotes {
                 context,
                 expected_votes,
