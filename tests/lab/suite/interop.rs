@@ -2,6 +2,7 @@
 
 use lab::sandbox::Test;
 
+mod calls;
 mod concurrent_reloads;
 mod crmsh;
 mod debian;
@@ -23,6 +24,7 @@ mod tools;
 
 pub(crate) fn tests() -> Vec<Test> {
     [
+        calls::tests(),
         concurrent_reloads::tests(),
         crmsh::tests(),
         debian::tests(),
