@@ -234,7 +234,7 @@ impl LocalCluster {
     fn configuration(&self, node: u32, quorum: &str) -> String {
         let mut text = format!(
             "[totem]\ncluster_name = \"{}\"\nkeyfile = \"authkey\"\nmcastport = {}\n\
-             failure_detection = \"fast\"\n\n\
+             config_version = 1\nfailure_detection = \"fast\"\n\n\
              [system]\nlocal_nodeid = {node}\nstate_dir = \"state\"\nipc_instance = \"{}\"\n",
             self.name,
             self.port,

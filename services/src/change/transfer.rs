@@ -15,8 +15,8 @@
 //! ```
 //!
 //! Only a file with an [`Agreement`] is announced, so one node's edit never reaches the others. The
-//! receiver decides by [`InstalledFile::yields_to`]. A file without `totem.config_version` is not
-//! announced.
+//! receiver decides by [`InstalledFile::yields_to`]. A file without `totem.config_version` is
+//! neither announced nor replaced.
 //!
 //! A frame is [`KIND`] and a [`Note`], in [`codec`].
 
@@ -492,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_without_a_version_announces_nothing_and_is_told() {
+    fn a_node_without_a_version_announces_nothing_and_takes_nothing() {
         let mut pair = [ConfigSync::default(), ConfigSync::default()];
         for (config_sync, peer) in pair.iter_mut().zip([2, 1]) {
             config_sync.handle_path(node(peer), 1_000);
@@ -500,7 +500,7 @@ mod tests {
             assert_eq!(config_sync.poll_timeout(), None);
         }
         pair[0].keep(at(0), file(b"first", 1, Some((4, 1))));
-        assert_eq!(talk(&mut pair, at(2), &[]), [Bytes::from_static(b"first")]);
+        assert!(talk(&mut pair, at(2), &[]).is_empty());
     }
 
     #[test]
@@ -577,6 +577,7 @@ mod tests {
     #[test]
     fn a_sender_that_breaks_the_rules_costs_no_memory() {
         let mut config_sync = ConfigSync::default();
+        config_sync.keep(at(0), file(b"old", 1, None));
         config_sync.handle_path(node(1), 1_000);
         let piece = |offset, total| {
             Note::Piece(FilePiece {
@@ -588,7 +589,7 @@ mod tests {
         };
         let news = Note::News(FileNews {
             digest: 3,
-            version: 1,
+            version: 2,
             agreement: Agreement::default(),
         });
         for note in [
@@ -611,7 +612,7 @@ mod tests {
     fn all_of_a_text_comes_from_the_node_that_has_announced_it() {
         let news = Note::News(FileNews {
             digest: 3,
-            version: 1,
+            version: 2,
             agreement: Agreement::default(),
         });
         let piece = |offset, bytes| {
@@ -623,6 +624,7 @@ mod tests {
             })
         };
         let mut config_sync = ConfigSync::default();
+        config_sync.keep(at(0), file(b"old", 1, None));
         let mut taken = |notes: &[(u64, u32, Note)]| {
             for (second, from, note) in notes {
                 config_sync

@@ -62,6 +62,11 @@ impl InstalledFile {
     /// a command has distributed is replaced: any other may be an administrator's edit that has not
     /// reached all nodes yet.
     pub fn yields_to(&self, version: u64, agreement: Agreement) -> bool {
+        // Tools such as Puppet write no version. They would restore their file at each run, and
+        // restart the daemon.
+        if self.version == 0 {
+            return false;
+        }
         if let Some(own) = self
             .agreement
             .filter(|own| own.forced != agreement.forced && agreement.max(*own).round > 0)
@@ -101,6 +106,22 @@ impl Agreement {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_without_a_version_is_never_replaced() {
+        let after_force = Agreement {
+            forced: 1,
+            round: 1,
+            ..Agreement::default()
+        };
+        for agreement in [None, Some(Agreement::default())] {
+            let file = InstalledFile {
+                agreement,
+                ..InstalledFile::default()
+            };
+            assert!(!file.yields_to(7, after_force));
+        }
+    }
 
     #[test]
     fn a_command_after_force_outranks_higher_versions_of_the_nodes_that_were_off() {

@@ -14,6 +14,7 @@ mod notifyd;
 mod pacemaker;
 mod package;
 mod pcs;
+mod puppet;
 mod qdevice;
 mod rolling_restart;
 mod runbooks;
@@ -36,6 +37,7 @@ pub(crate) fn tests() -> Vec<Test> {
         pacemaker::tests(),
         package::tests(),
         pcs::tests(),
+        puppet::tests(),
         qdevice::tests(),
         rolling_restart::tests(),
         runbooks::tests(),

@@ -196,7 +196,8 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::AppliedDespiteRefusal => scenario!(a_full_disk_refuses_a_change_for_all_nodes),
         M::ProposalWithoutQuorum => scenario!(a_partition_without_quorum_changes_nothing),
         M::ObstacleIgnored => scenario!(votes_that_would_end_quorum_are_refused),
-        M::DoubtForgotten | M::SuccessUnconfirmed | M::EqualVersionsStay | M::EarlierRingWins => {
+        M::DoubtForgotten => scenario!(a_cut_change_of_files_without_a_version_is_reported_truly),
+        M::SuccessUnconfirmed | M::EqualVersionsStay | M::EarlierRingWins => {
             scenario!(a_change_that_is_cut_at_its_decision_is_reported_truly_and_settles)
         }
         M::RetiresWithVote | M::UnlistedVotersDropped => {

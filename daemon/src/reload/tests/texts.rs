@@ -268,36 +268,44 @@ fn the_agreement_outlives_a_restart_but_not_an_edit() {
 
 #[test]
 fn a_file_of_the_same_version_is_replaced_from_a_later_ring_unless_it_was_edited() {
-    let mut node = Node::new();
-    assert!(node.take(&next(1, "token = 2000"), 8));
-    assert!(!node.take(&next(1, "token = 3000"), 4), "an earlier ring");
-    assert!(node.take(&next(1, "token = 3000"), 12));
-    node.edit(&next(1, "token = 3001"));
-    assert!(!node.take(&next(1, "token = 4000"), 16));
-    assert_eq!(node.read(FILE), next(1, "token = 3001"));
+    let mut node = Node::with_file(FILE, &next(1, ""));
+    assert!(node.take(&next(2, "token = 2000"), 8));
+    assert!(!node.take(&next(2, "token = 3000"), 4), "an earlier ring");
+    assert!(node.take(&next(2, "token = 3000"), 12));
+    node.edit(&next(2, "token = 3001"));
+    assert!(!node.take(&next(2, "token = 4000"), 16));
+    assert_eq!(node.read(FILE), next(2, "token = 3001"));
 }
 
 #[test]
 fn a_newer_text_replaces_the_file_at_once() {
-    let mut node = Node::new();
-    assert!(!node.take(&next(1, "token = 1"), 4));
-    assert_eq!(node.read(FILE), TEXT);
+    let mut node = Node::with_file(FILE, &next(1, ""));
+    assert!(!node.take(&next(2, "token = 1"), 4));
+    assert_eq!(node.read(FILE), next(1, ""));
     assert!(node.take(&next(9, "token = 2000"), 4));
     assert_eq!(node.read(FILE), next(9, "token = 2000"));
 }
 
 #[test]
 fn texts_from_other_nodes_are_checked_one_at_a_time_and_the_latest_waits() {
-    let mut node = Node::new();
-    for version in 1..=200 {
+    let mut node = Node::with_file(FILE, &next(1, ""));
+    for version in 2..=200 {
         node.reload
             .handle_request(FileRequest::TakeFile(next(version, "").into(), ring(4)));
     }
     // Each job that runs or waits holds a sender.
     assert!(node.reload.sender.strong_count() <= 2);
     node.run();
-    assert_eq!(node.read(OLD), next(1, ""));
+    assert_eq!(node.read(OLD), next(2, ""));
     assert_eq!(node.read(FILE), next(200, ""));
+}
+
+#[test]
+fn a_file_without_a_version_stays_although_the_running_one_has_one() {
+    let mut node = Node::with_file(FILE, &next(1, ""));
+    node.edit(TEXT);
+    assert!(!node.take(&next(9, "token = 2000"), 4));
+    assert_eq!(node.read(FILE), TEXT);
 }
 
 #[test]

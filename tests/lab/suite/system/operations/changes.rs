@@ -261,16 +261,18 @@ fn remove_two_and_restart_two(story: &mut Story) {
 
 fn a_removal_that_a_power_cut_interrupts_can_be_finished() {
     let mut story = Story::begin(4, &listing(&[1, 2, 3, 4]));
+    // This gives the files a version, without which a node does not catch up.
+    story
+        .run(1, "corosyncctl config set totem.join 55")
+        .succeeded();
     story.stop(&[4]);
     story.expect([Ring::quorate(THREE)]);
     let mut tool = story
         .command(1, "corosyncctl node remove node4")
         .spawn()
         .expect("run a tool");
-    story
-        .cluster
-        .node(1)
-        .wait_log("wrote the new configuration file");
+    let is_written = || (!story.file(1).contains("node4")).then_some(());
+    eventually(HANG, is_written).expect("node 1 installs the file");
     story.kill(&[3, 2, 1]);
     tool.wait().expect("the tool ends");
     story.start(THREE);

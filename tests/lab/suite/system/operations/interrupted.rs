@@ -115,7 +115,7 @@ fn of_two_files_with_one_version_that_of_the_quorate_side_wins() {
     wait_members(&cluster, &ALL);
     for number in ALL {
         wait_config(&cluster, number, |text| {
-            text.contains("token = 4000") && text.contains("config_version = 1\n")
+            text.contains("token = 4000") && text.contains("config_version = 2\n")
         });
         wait_token(&cluster, number, 4000);
     }
@@ -131,7 +131,7 @@ fn the_edited_file_of_a_returning_node_replaces_no_other() {
     succeed(&cluster, 1, &["config", "set", "totem.token", "1500"]);
     wait_config(&cluster, 4, |text| text.contains("token = 1500"));
     let edit = |text: String| {
-        text.replace("config_version = 1", "config_version = 9")
+        text.replace("config_version = 2", "config_version = 9")
             .replace("= 1500", "= 2000")
     };
     cluster.node(4).edit_config(edit);
@@ -175,9 +175,10 @@ fn an_outdated_node_gets_the_agreed_file_after_a_power_cut() {
     stop(&mut cluster, 5);
     wait_members(&cluster, &[1, 2, 3, 4]);
     for number in 1..=4 {
-        cluster
-            .node(number)
-            .edit_config(|text| text.replace("token = 1000", "token = 1500\nconfig_version = 3"));
+        cluster.node(number).edit_config(|text| {
+            text.replace("token = 1000", "token = 1500")
+                .replace("config_version = 1", "config_version = 3")
+        });
     }
     succeed(&cluster, 1, &["reload"]);
     let record = cluster.node(1).directory().join("corosync.toml.agreed");
@@ -200,7 +201,9 @@ fn a_node_without_quorum_changes_its_file_only_by_force() {
     wait_members(&cluster, &[3]);
     // As from a tool that has seen quorum just before the partition.
     let before = file(&cluster, 3);
-    let text = before.replace("token = 1000", "token = 1500\nconfig_version = 1");
+    let text = before
+        .replace("token = 1000", "token = 1500")
+        .replace("config_version = 1", "config_version = 2");
     let replace = || Client::new(None, HANG).run(&Command::ReplaceConfig { text, force: false });
     let answer = cluster.network().node(3).enter(replace);
     assert!(
@@ -305,9 +308,10 @@ fn cut_at_the_decision(
 fn start(spec: &Spec) -> Cluster {
     let (mut cluster, numbers): (_, Vec<NodeNumber>) = (prepare(spec), (1..=spec.nodes).collect());
     for &number in &numbers {
-        cluster
-            .node(number)
-            .edit_config(|text| text + "\n[quorum]\nprovider = \"corosync_votequorum\"\n");
+        cluster.node(number).edit_config(|text| {
+            text.replace("[totem]", "[totem]\nconfig_version = 1")
+                + "\n[quorum]\nprovider = \"corosync_votequorum\"\n"
+        });
     }
     start_nodes(&mut cluster, &numbers);
     cluster

@@ -433,6 +433,8 @@ pub(crate) fn a_removal_says_why_it_cannot_rotate_the_key() {
         nodes: 5,
         ..Spec::default()
     });
+    // This gives the files a version, without which node 4 does not catch up.
+    succeed(&cluster, 1, &["config", "set", "totem.join", "60"]);
     cluster.node_mut(4).kill();
     cluster.node_mut(5).kill();
     wait_members(&cluster, &[1, 2, 3]);
@@ -477,6 +479,7 @@ fn a_node_that_was_away_gets_the_newer_configuration_although_it_does_not_know_a
     let mut cluster = three_and_a_machine(&Spec {
         flavour: Flavour::Ours,
         nodes: 4,
+        totem: "config_version = 1".to_owned(),
         ..Spec::default()
     });
     cluster.node_mut(2).terminate();

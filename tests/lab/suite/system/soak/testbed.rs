@@ -82,6 +82,9 @@ impl Testbed {
         });
         let nodes: Vec<NodeNumber> = (1..=GUEST).collect();
         for &node in &nodes {
+            cluster
+                .node(node)
+                .edit_config(|text| text.replace("totem {", "totem {\n  config_version: 1"));
             cluster.start_node(node);
         }
         nodes

@@ -45,6 +45,14 @@ pub(crate) fn votes_that_would_end_quorum_are_refused() {
 /// The partition keeps the decision from some nodes. Then the majority makes another change, with
 /// the same version.
 pub(crate) fn a_change_that_is_cut_at_its_decision_is_reported_truly_and_settles() {
+    cut_changes_of_version(1);
+}
+
+pub(crate) fn a_cut_change_of_files_without_a_version_is_reported_truly() {
+    cut_changes_of_version(0);
+}
+
+fn cut_changes_of_version(version: u8) {
     let mut tally = Tally::default();
     for (on, other, cut) in cuts_at_the_decision() {
         let (first, second) = (
@@ -52,10 +60,12 @@ pub(crate) fn a_change_that_is_cut_at_its_decision_is_reported_truly_and_settles
             change(other, Change::Tie(Tie::Highest)),
         );
         // A node gets its own request last. Only a slow disk makes another verdict the last one.
-        tally += &plan_holds(&Plan {
+        let mut plan = Plan {
             disk_max: Duration::from_millis(30),
             ..Plan::of(3, &[(0, cut), (0, first), (3000, second)])
-        });
+        };
+        plan.file.version = version;
+        tally += &plan_holds(&plan);
     }
     assert!(tally.of("config set", "unknown") > 0, "{tally}");
 }

@@ -126,7 +126,7 @@ impl Plan {
         Self {
             file: ConfigFile {
                 serial: 0,
-                version: 0,
+                version: 1,
                 token_tenths: 10,
                 tie: Tie::Nobody,
                 last_man_standing: false,

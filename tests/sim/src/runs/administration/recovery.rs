@@ -8,7 +8,7 @@
 //! - A listed machine without files joins. So does one whose file lists none of the members: it
 //!   cannot reach them.
 //! - If a file that was written by hand is not on all nodes yet, or was not reloaded, one file is
-//!   copied to all and reloaded.
+//!   copied to all and reloaded. A file without a version counts as such: no peer replaces it.
 //! - A removed machine that has returned is stopped, if it keeps a node outside that no longer
 //!   knows it.
 //! - If lost disks had half of the votes, quorum is forced. That includes the votes of a removal
@@ -174,7 +174,8 @@ impl Administrator {
             .iter()
             .flat_map(|machine| [self.file(*machine), self.running(*machine)])
             .flatten();
-        let is_by_hand = |file: ConfigFile| self.made[usize::from(file.serial)].is_by_hand;
+        let is_by_hand =
+            |file: ConfigFile| file.version == 0 || self.made[usize::from(file.serial)].is_by_hand;
         self.owes_reload
             || files.clone().any(is_by_hand) && files.clone().any(|other| other != file)
     }
