@@ -78,7 +78,7 @@ remedies! {
 
     // The cluster key.
 
-    /// The key is old, or a member's key file differs from the key in use.
+    /// A member's key file differs from the key in use.
     RotateKey "rotate_key" => "to give all nodes a new key, run `corosyncctl key rotate`"
     /// A node is outside of the ring because it has another key.
     CopyKeyFile "copy_key_file" =>

@@ -220,8 +220,6 @@ causes! {
     KeyFileDiffers "key_file_differs" => Other
     /// Packets are not protected.
     NoKey "no_key" => Setup
-    /// The cluster key is old.
-    OldKey "old_key" => Other
     /// An invitation was used twice.
     InvitationReused "invitation_reused" => Other
     /// A machine with the cluster key has asked for sender keys in the name of a node.

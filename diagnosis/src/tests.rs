@@ -78,6 +78,7 @@ impl Cluster {
             state.host.config.key = Some("00ff".to_owned());
             state.host.files = Some(api::Files {
                 digest: Some([0; 3]),
+                version: 1,
                 ..api::Files::default()
             });
             state

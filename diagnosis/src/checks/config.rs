@@ -11,7 +11,6 @@ use super::found::Found;
 use crate::{
     cause::Cause,
     problem::{Problem, Severity::*},
-    time::{DAY, Delta},
     timeline::Timeline,
     words::guide,
 };
@@ -55,6 +54,12 @@ fn files_differ(all: &[NodeFiles<'_>]) -> bool {
     digests.len() > 1
 }
 
+/// Configuration management writes no `config_version`. Its next run would undo a change of the file
+/// or of the key, on one node after the other.
+fn may_belong_to_tool(all: &[NodeFiles<'_>]) -> bool {
+    all.iter().any(|node| node.files.version == 0)
+}
+
 /// The change after which all nodes use the same file, if that is known to be safe.
 fn remedy_for_files(timeline: &Timeline<'_>, all: &[NodeFiles<'_>]) -> Option<Remedy> {
     let is_usable = |it: &&NodeFiles<'_>| it.files.objection_to_restart().is_none();
@@ -71,6 +76,9 @@ fn remedy_for_files(timeline: &Timeline<'_>, all: &[NodeFiles<'_>]) -> Option<Re
     }
     if !files_differ(all) {
         return Some(Remedy::ApplyFile);
+    }
+    if may_belong_to_tool(all) {
+        return None;
     }
     let highest = |it: &NodeFiles<'_>| it.files.version.max(it.state.host.config.version);
     let version = all.iter().map(highest).max()?.checked_add(1)?;
@@ -190,12 +198,12 @@ fn shown<'a>(values: &'a Values, key: &str) -> &'a str {
     values.get(key).map_or("not set", String::as_str)
 }
 
-/// The cluster key: in use, in the files, and its age.
+/// The cluster key: in use and in the files.
 fn keys(timeline: &Timeline<'_>, all: &[NodeFiles<'_>], found: &mut Found) {
     // A change of the key is a reload, which would also apply whatever else is in the files.
     let edits = |it: &Files| it.changes.len() + it.refused_changes.len() + it.errors.len();
     let is_unedited = all.iter().all(|node| edits(node.files) == 0);
-    let rotate = (timeline.is_whole() && is_unedited).then_some(Remedy::RotateKey);
+    let may_rotate = timeline.is_whole() && is_unedited && !may_belong_to_tool(all);
     let odd = outliers(timeline, |state| state.host.config.key.clone());
     if !odd.is_empty() {
         let text =
@@ -217,20 +225,17 @@ fn keys(timeline: &Timeline<'_>, all: &[NodeFiles<'_>], found: &mut Found) {
         if all.iter().any(confirms_key) {
             problem.text += "its key file differs from the key that the other nodes have: it \
                              cannot rejoin after a restart";
-            problem.propose(rotate.clone());
+            if may_rotate {
+                problem.propose(Remedy::RotateKey);
+            } else {
+                problem.check("`corosyncctl key status` shows the keys");
+            }
         } else {
             problem.text += "its key file has a key that is not in use yet";
             // A reload would end forced quorum.
             let is_safe = timeline.is_whole() || !timeline.local.view.is_quorate;
             problem.propose((is_safe && is_unedited).then_some(Remedy::ApplyKeyFile));
         }
-    }
-    // A file can also be newer than its key, for example after a copy.
-    let ages = all.iter().filter_map(|node| node.files.key_age_s);
-    let age = Delta::seconds(ages.max().unwrap_or(0));
-    if age > DAY * 365 {
-        let text = format!("the cluster key has not been rotated for {age}");
-        found.add(Note, Cause::OldKey, [], text).propose(rotate);
     }
 }
 

@@ -173,12 +173,23 @@ fn a_file_that_one_node_has_alone_differs_and_one_that_all_have_is_not_applied()
         api::Remedy::ApplyFile.to_string()
     );
     files(in_use.on(2)).digest = Some([0, 7, 0]);
-    assert!(remedies(&in_use.facts(1)).contains("totem.config_version 1`"));
+    assert!(remedies(&in_use.facts(1)).contains("totem.config_version 2`"));
     files(in_use.on(1)).loaded = [("totem.token".to_owned(), "2000".to_owned())].into();
     assert_eq!(
         in_use.diagnose().findings[0].problem.evidence,
         ["totem.token is not set on node 2, and 2000 on node 1"]
     );
+}
+
+#[test]
+fn files_without_a_version_get_no_advice_that_their_tool_would_undo() {
+    let mut cluster = Cluster::new(3);
+    files(cluster.on(2)).version = 0;
+    files(cluster.on(2)).digest = Some([0, 7, 0]);
+    cluster.on(2).host.config.digest = [0, 7, 0];
+    assert!(!remedies(&cluster.facts(1)).contains("config set"));
+    files(cluster.on(3)).has_other_key = true;
+    assert!(!remedies(&cluster.facts(1)).contains("key rotate"));
 }
 
 #[test]

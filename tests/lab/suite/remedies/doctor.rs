@@ -156,11 +156,11 @@ pub(super) fn keys_are_repaired() {
         site.run(3, "systemctl reset-failed && systemctl restart corosync");
         site.wait_ring(ALL);
     };
-    for fault in [NEW_KEY, "touch --date='2 years ago' /etc/corosync/authkey"] {
-        site.run(3, fault);
-        site.follow(1, &Remedy::RotateKey, 1);
-        assert_can_rejoin();
-    }
+    site.run(3, "touch --date='2 years ago' /etc/corosync/authkey");
+    site.run(1, "! corosyncctl doctor | grep 'key rotate'");
+    site.run(3, NEW_KEY);
+    site.follow(1, &Remedy::RotateKey, 1);
+    assert_can_rejoin();
 
     site.run(3, &format!("{NEW_KEY} && systemctl restart corosync"));
     let printed = site.await_doctor(1, &Remedy::CopyKeyFile.to_string());
