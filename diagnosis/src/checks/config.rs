@@ -174,11 +174,24 @@ fn edits(node: NodeFiles<'_>, all: &[NodeFiles<'_>], remedy: Option<&Remedy>, fo
         return;
     };
     if let Some(key) = difference("", &files.written, &files.loaded) {
-        let [written, loaded] = [&files.written, &files.loaded].map(|it| shown(it, key));
-        change = format!("{key} is {written} in the file, and {loaded} in use");
+        change = pending_value(files, key);
     }
     let problem = if files_differ(all) && files.digest != Some(state.host.config.digest) {
-        let text = format!("its configuration file differs from those of other nodes: {change}");
+        // The change may be one that all files have.
+        let mut text = "its configuration file differs from those of other nodes".to_owned();
+        let node_list = |it: &NodeFiles<'_>| it.files.digest.map(|[nodelist, ..]| nodelist);
+        let mut others = all.iter().filter(|other| other.files.digest.is_some());
+        if let Some(key) = others.find_map(|it| difference("", &files.written, &it.files.written)) {
+            text += &format!(": {}", pending_value(files, key));
+        } else if all
+            .iter()
+            .filter_map(node_list)
+            .collect::<BTreeSet<_>>()
+            .len()
+            > 1
+        {
+            text += " in the node list";
+        }
         found.add(Warning, Cause::FileDiffers, [state.node], text)
     } else {
         let text = format!("a reload would change the running configuration: {change}");
@@ -186,6 +199,11 @@ fn edits(node: NodeFiles<'_>, all: &[NodeFiles<'_>], remedy: Option<&Remedy>, fo
     };
     problem.evidence = vec![format!("all changes: {}", files.changes.join("; "))];
     advise(problem, remedy);
+}
+
+fn pending_value(files: &Files, key: &str) -> String {
+    let [written, loaded] = [&files.written, &files.loaded].map(|it| shown(it, key));
+    format!("{key} is {written} in the file, and {loaded} in use")
 }
 
 /// The first key with this prefix whose values differ.

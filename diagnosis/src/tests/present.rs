@@ -193,6 +193,24 @@ fn files_without_a_version_get_no_advice_that_their_tool_would_undo() {
 }
 
 #[test]
+fn a_setting_that_is_equal_in_all_files_is_not_blamed() {
+    let mut cluster = Cluster::new(2);
+    for node in [1, 2] {
+        let files = files(cluster.on(node));
+        files.digest = Some([node.into(), 7, 0]);
+        files.changes = vec!["totem.token changes".to_owned()];
+        files.written.insert("totem.token".into(), "4000".into());
+    }
+    let problem = cluster.diagnose().findings.remove(0).problem;
+    assert_eq!(problem.cause, Cause::FileDiffers);
+    assert!(
+        problem.text.ends_with("nodes in the node list"),
+        "{}",
+        problem.text
+    );
+}
+
+#[test]
 fn a_key_file_that_may_be_the_repair_is_not_rotated_away() {
     let mut alone = Cluster::new(1);
     files(alone.on(1)).has_other_key = true;
