@@ -182,6 +182,8 @@ pub struct Files {
     pub restart_changes: Vec<String>,
     /// The key file differs from the key in use.
     pub has_other_key: bool,
+    /// The path of the key file, if all users can read it.
+    pub exposed_key: Option<String>,
     /// The time since the key file was changed.
     pub key_age_s: Option<u64>,
     /// What `corosync-restart.service` is doing. `None` if no restart is under way.

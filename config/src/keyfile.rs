@@ -85,6 +85,14 @@ impl KeyExposure {
     }
 }
 
+/// The path as text, if all users can read that file.
+pub fn path_if_exposed(path: &Path) -> Option<String> {
+    let allows = |path: &Path, bit: u32| path.metadata().is_ok_and(|it| it.mode() & bit != 0);
+    let path = path.canonicalize().ok()?;
+    let is_reachable = path.ancestors().skip(1).all(|it| allows(it, 0o001));
+    (is_reachable && allows(&path, 0o004)).then(|| path.display().to_string())
+}
+
 /// Reads a key file. The buffer is zeroized when the key is dropped. The key is never printed.
 ///
 /// # Errors

@@ -220,6 +220,8 @@ causes! {
     KeyFileDiffers "key_file_differs" => Other
     /// Packets are not protected.
     NoKey "no_key" => Setup
+    /// All users of a node can read its key file.
+    KeyExposed "key_exposed" => Setup
     /// An invitation was used twice.
     InvitationReused "invitation_reused" => Other
     /// A machine with the cluster key has asked for sender keys in the name of a node.

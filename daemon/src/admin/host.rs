@@ -182,6 +182,7 @@ fn check_files(running: &Config) -> Files {
         loaded: shared_keys(running),
         next_file: config::next_file(&running.file, running.choice)
             .map(|next| next.display().to_string()),
+        exposed_key: config::keyfile::path_if_exposed(&running.key_file),
         key_age_s: key_file.and_then(|file| Some(file.modified().ok()?.elapsed().ok()?.as_secs())),
         ..Files::default()
     };

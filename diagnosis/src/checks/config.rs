@@ -39,6 +39,12 @@ pub(super) fn check(timeline: &Timeline<'_>, found: &mut Found) {
     for &node in &all {
         next_start(timeline, node, found);
         edits(node, &all, remedy.as_ref(), found);
+        if let Some(path) = &node.files.exposed_key {
+            let text = format!("all users can read the cluster key in {path}");
+            found
+                .add(Warning, Cause::KeyExposed, [node.state.node], text)
+                .check_there("that file should have mode 0400");
+        }
         for setting in &node.files.ignored {
             found.add(Warning, Cause::IgnoredSetting, [node.state.node], setting);
         }

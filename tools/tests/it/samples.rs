@@ -160,7 +160,7 @@ fn full_state() -> Value {
     let files = json!({
         "next_file": "text", "digest": [1, 2, 3], "written": { "name": "text" }, "loaded": { "name": "text" },
         "ignored": ["text"], "refused_changes": ["text"],
-        "errors": ["text"], "changes": ["text"], "restart_changes": ["text"], "key_age_s": 4, "restart_step": "text",
+        "errors": ["text"], "changes": ["text"], "restart_changes": ["text"], "exposed_key": "text", "key_age_s": 4, "restart_step": "text",
         "restart_failure": "text",
     });
     let host = json!({

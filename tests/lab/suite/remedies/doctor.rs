@@ -156,6 +156,9 @@ pub(super) fn keys_are_repaired() {
         site.run(3, "systemctl reset-failed && systemctl restart corosync");
         site.wait_ring(ALL);
     };
+    site.run(2, "chmod 644 /etc/corosync/authkey");
+    site.await_doctor(1, "(node2): all users can read the cluster key");
+    site.run(2, "chmod 400 /etc/corosync/authkey");
     site.run(3, "touch --date='2 years ago' /etc/corosync/authkey");
     site.run(1, "! corosyncctl doctor | grep 'key rotate'");
     site.run(3, NEW_KEY);

@@ -46,6 +46,9 @@ pub(super) fn check() -> Option<Files> {
             Vec::new()
         },
         errors,
+        exposed_key: config::load(Path::new(FILE))
+            .ok()
+            .and_then(|it| config::keyfile::path_if_exposed(&it.key_file)),
         ..Files::default()
     })
 }
