@@ -71,7 +71,7 @@ pub(crate) fn no_daemon(
             let text = format!("`corosync -t` fails on this node: {error}");
             found
                 .add(Critical, Cause::BadFile, [], text)
-                .check(config::COMPARE);
+                .check(config::how_to_repair(timeline));
         }
     }
     let problem = found.add(Critical, Cause::NoDaemon, [], "");

@@ -7,15 +7,13 @@ use std::{
 
 use api::{Files, LocalLink, NodeState, Remedy};
 
-use super::found::Found;
+use super::{found::Found, proxmox::CLUSTER_FILE};
 use crate::{
     cause::Cause,
     problem::{Problem, Severity::*},
     timeline::Timeline,
     words::guide,
 };
-
-pub(super) const COMPARE: &str = "compare /etc/corosync with that of a node that works";
 
 /// Values by key, as they are written.
 type Values = BTreeMap<String, String>;
@@ -38,7 +36,7 @@ pub(super) fn check(timeline: &Timeline<'_>, found: &mut Found) {
     running(timeline, &all, remedy.as_ref(), found);
     for &node in &all {
         next_start(timeline, node, found);
-        edits(node, &all, remedy.as_ref(), found);
+        edits(timeline, node, &all, remedy.as_ref(), found);
         if let Some(path) = &node.files.exposed_key {
             let text = format!("all users can read the cluster key in {path}");
             found
@@ -91,11 +89,28 @@ fn remedy_for_files(timeline: &Timeline<'_>, all: &[NodeFiles<'_>]) -> Option<Re
     Some(Remedy::DistributeFile { version })
 }
 
+/// Where to read about a repair of the files. On Proxmox, pmxcfs would overwrite an edit of a copy.
+pub(super) fn how_to_edit(timeline: &Timeline<'_>) -> String {
+    if timeline.facts.proxmox.is_none() {
+        return guide("Edit the configuration by hand", "operations");
+    }
+    let guide = guide("Change the configuration", "proxmox");
+    format!("the original of each node's file is {CLUSTER_FILE}; {guide}")
+}
+
+/// What to do about a file that cannot be used. On Proxmox, all copies have the same error.
+pub(super) fn how_to_repair(timeline: &Timeline<'_>) -> String {
+    if timeline.facts.proxmox.is_some() {
+        return how_to_edit(timeline);
+    }
+    "compare /etc/corosync with that of a node that works".to_owned()
+}
+
 /// Gives a problem of the files their remedy, or else says where to read about it.
-fn advise(problem: &mut Problem, remedy: Option<&Remedy>) {
+fn advise(timeline: &Timeline<'_>, problem: &mut Problem, remedy: Option<&Remedy>) {
     match remedy {
         Some(remedy) => problem.propose(remedy.clone()),
-        None => problem.check(guide("Edit the configuration by hand", "operations")),
+        None => problem.check(how_to_edit(timeline)),
     };
 }
 
@@ -114,7 +129,7 @@ fn running(
         let name = ["node list", "totem settings", "votes or quorum settings"][index];
         let text = format!("the running configuration differs from the other nodes in its {name}");
         let problem = found.add(Warning, Cause::ConfigDiffers, odd, text);
-        advise(problem, remedy);
+        advise(timeline, problem, remedy);
         if let Some(odd) = all.iter().find(|it| problem.involves(it.state.node))
             && let Some(usual) = all.iter().find(|it| !problem.involves(it.state.node))
             && let Some(key) = difference(section, &odd.files.loaded, &usual.files.loaded)
@@ -150,20 +165,19 @@ fn next_start(
         let is_alone =
             state.nodes.len() == 1 || state.view.members.len() == 1 && !state.view.is_quorate;
         let problem = found.add(Critical, Cause::NotReloadable, node, text);
-        problem.check_there(COMPARE);
+        problem.check_there(how_to_repair(timeline));
         problem.propose((is_alone && !timeline.facts.has_sbd).then_some(Remedy::RestartLoneDaemon));
     } else if !lacks_address && let Some(error) = files.errors.first() {
         let text = format!("its configuration file cannot be used: {error}");
         found
             .add(Critical, Cause::BadFile, node, text)
-            .check_there(COMPARE);
+            .check_there(how_to_repair(timeline));
     } else if let Some(file) = &files.next_file {
         let text = format!(
             "{file} takes effect at the next restart; configuration changes are refused until then"
         );
-        found
-            .add(Warning, Cause::NextFile, node, text)
-            .propose(restart);
+        let problem = found.add(Warning, Cause::NextFile, node, text);
+        advise(timeline, problem, restart.as_ref());
     } else if let Some(keys) = files.restart_changes.first().or(reloaded.first()) {
         let text =
             format!("changes in its configuration file take effect when it restarts: {keys}");
@@ -174,7 +188,13 @@ fn next_start(
 }
 
 /// Changes in a node's file that a reload would apply.
-fn edits(node: NodeFiles<'_>, all: &[NodeFiles<'_>], remedy: Option<&Remedy>, found: &mut Found) {
+fn edits(
+    timeline: &Timeline<'_>,
+    node: NodeFiles<'_>,
+    all: &[NodeFiles<'_>],
+    remedy: Option<&Remedy>,
+    found: &mut Found,
+) {
     let NodeFiles { state, files } = node;
     let (Some(mut change), None) = (files.changes.first().cloned(), &files.next_file) else {
         return;
@@ -204,7 +224,7 @@ fn edits(node: NodeFiles<'_>, all: &[NodeFiles<'_>], remedy: Option<&Remedy>, fo
         found.add(Warning, Cause::NotApplied, [state.node], text)
     };
     problem.evidence = vec![format!("all changes: {}", files.changes.join("; "))];
-    advise(problem, remedy);
+    advise(timeline, problem, remedy);
 }
 
 fn pending_value(files: &Files, key: &str) -> String {

@@ -8,7 +8,7 @@ use super::found::Found;
 use crate::{
     cause::Cause,
     facts::{ClusterFile, Proxmox},
-    problem::{Finding, Severity::*},
+    problem::Severity::*,
     timeline::Timeline,
     words::guide,
 };
@@ -62,13 +62,12 @@ impl SlowFailover {
     }
 }
 
-/// Adds the findings about Proxmox, and corrects the advice of those before them.
+/// Adds the findings about Proxmox.
 pub(super) fn check(timeline: &Timeline<'_>, found: &mut Found) {
     read_only(timeline.local, found);
     let Some(proxmox) = &timeline.facts.proxmox else {
         return;
     };
-    correct_advice(found);
     absent_members(timeline, proxmox, found);
     cluster_file(timeline, proxmox, found);
     watchdog(timeline, proxmox, found);
@@ -85,17 +84,6 @@ pub(super) fn hung(node: u32, client: &HungClient, found: &mut Found) {
         .check_there("")
         .propose(Remedy::KillPmxcfs)
         .propose(Remedy::IsolatePmxcfs);
-}
-
-/// The general advice is about a node's own file, which pmxcfs would overwrite.
-fn correct_advice(found: &mut Found) {
-    use Cause::{ConfigDiffers, FileDiffers, NextFile, NotApplied, StillListed};
-    for Finding { problem, .. } in &mut found.0 {
-        if let FileDiffers | ConfigDiffers | NotApplied | NextFile | StillListed = problem.cause {
-            problem.advice.remedies.clear();
-            problem.check(guide("Change the configuration", "proxmox"));
-        }
-    }
 }
 
 /// Whether this is a Proxmox host that is in no cluster.

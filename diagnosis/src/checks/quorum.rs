@@ -25,7 +25,7 @@ pub(super) fn check(
     }
     if let Some(quorum) = &local.quorum {
         hidden_weaknesses(timeline, quorum, found);
-        still_listed(timeline.local, quorum, found);
+        still_listed(timeline, quorum, found);
         let has_exited = |node| {
             let mut exits = known.iter().filter(|it| it.cause.class() == Class::Exit);
             exits.any(|it| it.involves(node))
@@ -106,7 +106,8 @@ fn hidden_weaknesses(timeline: &Timeline<'_>, quorum: &Quorum, found: &mut Found
 }
 
 /// `crm cluster remove` can leave the node in the list, and only write the keys for a smaller cluster.
-fn still_listed(local: &NodeState, quorum: &Quorum, found: &mut Found) {
+fn still_listed(timeline: &Timeline<'_>, quorum: &Quorum, found: &mut Found) {
+    let local = timeline.local;
     let mut absent = absent(local);
     absent.retain(|node| !local.nodes[node].is_removed);
     let Some(files) = &local.host.files else {
@@ -129,9 +130,12 @@ fn still_listed(local: &NodeState, quorum: &Quorum, found: &mut Found) {
             .view
             .is_quorate
             .then_some(Remedy::RemoveAbsentNode { node });
-        found
-            .add(Warning, Cause::StillListed, [node], text)
-            .propose(remedy);
+        let problem = found.add(Warning, Cause::StillListed, [node], text);
+        if timeline.facts.proxmox.is_some() {
+            problem.check(super::config::how_to_edit(timeline));
+        } else {
+            problem.propose(remedy);
+        }
     }
 }
 

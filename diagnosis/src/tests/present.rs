@@ -211,6 +211,21 @@ fn a_setting_that_is_equal_in_all_files_is_not_blamed() {
 }
 
 #[test]
+fn an_error_in_the_file_of_proxmox_names_the_original() {
+    let mut cluster = Cluster::new(3);
+    files(cluster.on(1)).errors = vec!["a typo".to_owned()];
+    let mut facts = cluster.facts(1);
+    facts.proxmox = Some(crate::Proxmox::default());
+    let advice = crate::diagnose(&facts)
+        .findings
+        .remove(0)
+        .problem
+        .advice
+        .text;
+    assert!(advice.contains("/etc/pve/corosync.conf"), "{advice}");
+}
+
+#[test]
 fn a_key_file_that_may_be_the_repair_is_not_rotated_away() {
     let mut alone = Cluster::new(1);
     files(alone.on(1)).has_other_key = true;
