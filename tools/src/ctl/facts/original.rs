@@ -60,12 +60,16 @@ fn read(daemon: &Daemon) -> Result<(NodeState, Original), Error> {
     let mut state = NodeState {
         node: cfg.local_get()?,
         cluster_name: keys.text("totem.cluster_name").map(str::to_owned),
-        view: view(daemon)?,
+        view: if keys.text("quorum.provider").is_some() {
+            view(daemon)?
+        } else {
+            keys.view_without_provider()
+        },
         ..NodeState::default()
     };
     let token = keys.number("runtime.config.totem.token").unwrap_or(0);
     state.ring.id = state.view.ring;
-    state.ring.is_operational = state.view.ring.is_some();
+    state.ring.is_operational = !state.view.members.is_empty();
     state.ring.members.clone_from(&state.view.members);
     state.ring.token_timeout_ms = token;
     state.ring.peer_timeout_ms = token + keys.number("runtime.config.totem.consensus").unwrap_or(0);
@@ -328,6 +332,26 @@ impl Keys {
             Value::U32(number) => Some(number.into()),
             Value::U64(number) => Some(number),
             _ => None,
+        }
+    }
+
+    /// Without a provider, libquorum reports no members, and each partition is quorate.
+    fn view_without_provider(&self) -> api::View {
+        let member = |(key, value): (&String, &Value)| -> Option<u32> {
+            let id = key
+                .strip_prefix("runtime.members.")?
+                .strip_suffix(".status")?;
+            if value.as_str() != Some("joined") {
+                return None;
+            }
+            id.parse().ok()
+        };
+        let mut members: Vec<u32> = self.0.iter().filter_map(member).collect();
+        members.sort_unstable();
+        api::View {
+            is_quorate: true,
+            ring: None,
+            members,
         }
     }
 

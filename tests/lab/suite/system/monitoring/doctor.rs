@@ -20,6 +20,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [] a_node_without_a_daemon_and_one_without_a_ring_are_diagnosed,
         [DebianCorosync] the_original_corosync_is_not_taken_for_a_daemon_that_is_down,
         [DebianCorosync] unsafe_files_and_force_of_the_original_corosync_are_named,
+        [DebianCorosync] the_members_of_the_original_corosync_are_known_without_a_provider,
         [] a_user_who_may_only_read_gets_the_same_diagnosis,
         [] the_members_and_what_they_send_are_shown,
     ]
@@ -30,6 +31,27 @@ fn ours() -> Spec {
         flavour: Flavour::Ours,
         ..Spec::default()
     }
+}
+
+fn the_members_of_the_original_corosync_are_known_without_a_provider() {
+    let mut cluster = Cluster::new(Spec {
+        flavour: Flavour::Debian,
+        nodes: 2,
+        ..Spec::default().shipped()
+    });
+    for number in [1, 2] {
+        let without = |text: String| text.replace("provider: corosync_votequorum", "");
+        cluster.node(number).edit_config(without);
+        cluster.start_node(number);
+        cluster.node_mut(number).wait_ready();
+    }
+    drop(cluster.clients(&lab::ClientOptions::default()));
+    let output = cluster.run_on(1, sandbox::program("corosyncctl"), ["doctor"]);
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        said.contains("no quorum provider") && !said.contains("node2"),
+        "{said}"
+    );
 }
 
 fn each_fault_is_found_with_its_node() {
