@@ -14,7 +14,8 @@ use crate::{
     timeline::Timeline,
 };
 
-/// Incidents that are over remain findings for this long, and pauses, stalls and a split brain for a day.
+/// Incidents that are over remain findings for this long. Outages, pauses, stalls and a split
+/// brain remain for a day.
 const RECENT: Delta = Delta::seconds(900);
 
 /// A fault that has occurred this often is likely to return.
@@ -112,7 +113,9 @@ fn recent(timeline: &Timeline<'_>, incident: &Incident) -> Option<Finding> {
     let ago = timeline.now - incident.end().time()?;
     let is_near_miss = |it: &&Effect| it.kind == EffectKind::NearMiss;
     let near_miss = incident.effects.iter().find(is_near_miss);
-    let shown_for = if matches!(problem.cause, Paused | SplitBrain) || near_miss.is_some() {
+    let loss = unplanned_loss(incident);
+    let is_grave = loss.is_some() || near_miss.is_some();
+    let shown_for = if is_grave || matches!(problem.cause, Paused | SplitBrain) {
         DAY
     } else {
         RECENT
@@ -121,15 +124,11 @@ fn recent(timeline: &Timeline<'_>, incident: &Incident) -> Option<Finding> {
         return None;
     }
     let was_close = near_miss.is_some_and(|it| it.lasted_ms * 2 > timeline.timeout.as_millis());
-    let was_fenced = incident
-        .effects
-        .iter()
-        .any(|it| it.kind == EffectKind::Fenced);
     let severity = match problem.cause {
         // One of the logs ends with it, as after each fencing in a pair.
         SplitBrain if problem.measure <= Some(Measure::time(SLACK)) => Severity::Warning,
         SplitBrain => Severity::Critical,
-        _ if was_close || was_fenced => Severity::Warning,
+        _ if was_close || loss.is_some() => Severity::Warning,
         ReloadRefused if last_reload(timeline) == Some(EventKind::Reloaded) => return None,
         Paused if problem.measure < Some(Measure::time(timeline.timeout)) => Severity::Note,
         Paused | Crashed | Rebooted | Restarted | Exited | ClientDropped | SlowMachine
@@ -145,6 +144,21 @@ fn recent(timeline: &Timeline<'_>, incident: &Incident) -> Option<Finding> {
     finding.start_ms = Some(incident.start_ms);
     finding.end_ms = incident.end_ms;
     finding.problem.evidence.extend(notable_effects(incident));
+    if let Some(loss) = loss {
+        finding.was_outage = true;
+        finding.problem.text += &format!("; there was a loss of {loss}");
+        let is_loss = |it: &&Effect| {
+            matches!(
+                it.kind,
+                EffectKind::Outage | EffectKind::OutOfRing(_) | EffectKind::NoQuorum
+            )
+        };
+        let losses = incident.effects.iter().filter(is_loss);
+        finding
+            .problem
+            .evidence
+            .extend(losses.map(|it| it.text.clone()));
+    }
     // A daemon reports these when they begin, and not when they end.
     let verb = match problem.cause {
         SlowMachine | Duplicate | SelectiveLoss => "was reported",
@@ -154,6 +168,23 @@ fn recent(timeline: &Timeline<'_>, incident: &Incident) -> Option<Finding> {
     };
     finding.problem.text += &format!("; that {verb} {} ago", ago.max(Delta::ZERO));
     Some(finding)
+}
+
+/// What an incident has cost, unless an administrator has asked for that.
+fn unplanned_loss(incident: &Incident) -> Option<&'static str> {
+    use EffectKind::{Fenced, NoQuorum, OutOfRing, Outage};
+    let kinds = || incident.effects.iter().map(|effect| effect.kind);
+    if incident.problem.cause.is_planned() && kinds().all(|kind| kind != Fenced) {
+        return None;
+    }
+    let of_member = kinds().any(|kind| matches!(kind, OutOfRing(_) | Fenced));
+    let of_quorum = kinds().any(|kind| matches!(kind, NoQuorum | Outage));
+    match (of_member, of_quorum) {
+        (true, true) => Some("membership and quorum"),
+        (true, false) => Some("membership"),
+        (false, true) => Some("quorum"),
+        (false, false) => None,
+    }
 }
 
 /// The effects that the present state does not show.

@@ -137,6 +137,7 @@ fn rank(finding: &Finding, own: u32) -> impl Ord + use<> {
         // What has always been so comes after what has just happened.
         cause.class() == Class::Setup,
         finding.end_ms.is_some(),
+        Reverse(finding.was_outage),
         // What isolates this node may explain all the rest.
         Reverse(isolates && nodes.contains(&own)),
         *cause,

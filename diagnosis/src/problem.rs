@@ -52,6 +52,9 @@ pub struct Finding {
     pub start_ms: Option<i64>,
     /// When it ended, if it is over and only reported because it was recent.
     pub end_ms: Option<i64>,
+    /// It is over, and has cost a member or quorum.
+    #[serde(skip)]
+    pub(crate) was_outage: bool,
 }
 
 /// A problem in the history, with what followed from it.
@@ -207,6 +210,7 @@ impl Problem {
             problem: self,
             start_ms: None,
             end_ms: None,
+            was_outage: false,
         }
     }
 }

@@ -364,7 +364,7 @@ fn a_recent_crash_or_dropped_client_is_a_finding_for_a_while() {
         ];
         assert_eq!(
             cluster.findings(),
-            expected[..if is_recent { 2 } else { 0 }]
+            expected[..if is_recent { 2 } else { 1 }]
         );
         assert!(!remedies(&cluster.facts(1)).contains("systemctl start"));
     }

@@ -86,6 +86,34 @@ fn a_stall_that_the_ring_survives_is_an_incident_with_its_margin() {
 }
 
 #[test]
+fn an_outage_comes_before_a_near_miss_for_a_day() {
+    let after = |hours: u64| {
+        let mut cluster = Cluster::new(3);
+        cluster.cut(10.0, &[3], &[1, 2]);
+        cluster.heal(30.0);
+        cluster.pause(2, 500.0, 7.0);
+        cluster.stall(500.0, 7.0, &[1, 3], &[2]);
+        for state in &mut cluster.0 {
+            state.monotonic_ms += hours * super::HOUR_MS;
+            state.host.time_ms += hours * super::HOUR_MS;
+        }
+        cluster.diagnose().findings
+    };
+    let [outage, near_miss] = &after(2)[..] else {
+        panic!("{:#?}", after(2));
+    };
+    assert_eq!(
+        [outage.severity, near_miss.severity],
+        [Severity::Warning; 2]
+    );
+    assert!(
+        outage.problem.text.contains("a loss of membership"),
+        "{outage:?}"
+    );
+    assert_eq!(after(25), []);
+}
+
+#[test]
 fn a_stall_keeps_its_place_if_the_log_of_a_witness_is_missing() {
     let mut cluster = Cluster::new(3);
     cluster.stall(10.0, 7.0, &[1], &[3]);
