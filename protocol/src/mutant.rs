@@ -234,6 +234,8 @@ mutants! {
     PromiseForgotten,
     /// A restarted node assumes that no other node holds a lease.
     RestartAssumesNoHolders,
+    /// A restarted node does not wait for the lease of a node that was removed from its file.
+    UnlistedHolderForgotten,
     /// A member with a lease does not list a lost node whose lease it believes to be over.
     LostHolderUnlisted,
     /// The members wait for one whose pause was announced, and keep quorum, although they have no

@@ -21,7 +21,9 @@ use protocol::{Instant, mutant, ring::Visits};
 
 pub use self::{
     bridge::LeaseBridge,
-    holders::{LeaseHolder, LeaseHolders, MemberReport, Milliseconds, ReceivedReport},
+    holders::{
+        LeaseHolder, LeaseHolders, MemberReport, Milliseconds, ReceivedReport, holders_at_start,
+    },
 };
 use crate::{Settings, Tally};
 

@@ -157,6 +157,7 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         | M::LeaseFromLastVisit
         | M::PromiseForgotten
         | M::RestartAssumesNoHolders
+        | M::UnlistedHolderForgotten
         | M::LostHolderUnlisted => {
             vec![Probe::Scenario {
                 name: "the model of views",

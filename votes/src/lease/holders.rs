@@ -311,6 +311,19 @@ impl LeaseHolders {
     }
 }
 
+/// The nodes that a starting node must [assume](LeaseHolders::assume) to hold a lease. After an
+/// orderly stop, those are the `stored` ones, whether or not its file still lists them. Otherwise it
+/// can be any `known` node.
+pub fn holders_at_start(known: BTreeSet<u32>, stored: Option<&BTreeSet<u32>>) -> BTreeSet<u32> {
+    let Some(stored) = stored else {
+        return known;
+    };
+    if mutant!(UnlistedHolderForgotten) {
+        return stored & &known;
+    }
+    stored.clone()
+}
+
 /// Whether the members whose last configuration had quorum have more than half of all votes. Then
 /// they know all lease holders together: any other configuration with quorum contained one of them.
 /// This does not hold if a quorum device decides alone.

@@ -127,9 +127,15 @@ impl Node {
     pub(super) fn restarted(&self, time: Duration, is_orderly: bool) -> Self {
         let boot = BootId(self.this.boot.0 + 1);
         let mut next = Self::start(Member { boot, ..self.this }, self.rate);
-        let others = (0..NODES).map(id).filter(|node| *node != self.this.node);
-        let stored = self.holders.remaining(self.clock(time));
-        let others = others.filter(|node| !is_orderly || stored.contains(&node.get()));
+        let assumed = if is_orderly {
+            // In the worst case, all other nodes were removed from the file meanwhile.
+            let stored = self.holders.remaining(self.clock(time));
+            lease::holders_at_start(BTreeSet::new(), Some(&stored))
+        } else {
+            lease::holders_at_start((0..NODES).map(|node| id(node).get()).collect(), None)
+        };
+        let others = assumed.into_iter().filter_map(NodeId::new);
+        let others = others.filter(|node| *node != self.this.node);
         next.holders
             .assume(others, self.clock(time) + lease::with_margin(LEASE));
         next

@@ -12,9 +12,36 @@ use lab::{Cluster, Flavour, HANG, Network, Spec, eventually, sandbox, system_tes
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::DebianCorosync;
     system_tests![
+        [] a_restart_does_not_wait_for_a_stopped_node_that_was_removed_from_the_file,
         [DebianCorosync] every_tool_answers_before_a_node_has_its_address_and_its_ring,
         [] a_node_that_only_its_address_identifies_waits_for_it,
     ]
+}
+
+fn a_restart_does_not_wait_for_a_stopped_node_that_was_removed_from_the_file() {
+    let mut cluster = Cluster::start(Spec {
+        flavour: Flavour::Ours,
+        hosts: true,
+        token_ms: Some(30_000),
+        ..Spec::default()
+    });
+    cluster.node_mut(3).terminate();
+    cluster.wait_ring(&[1, 2]);
+    for node in [2, 1] {
+        cluster.node(node).edit_config(|text| {
+            let (others, _) = text.rsplit_once("  node {").expect("a node list");
+            format!("{others}}}\n")
+        });
+        let began = std::time::Instant::now();
+        cluster.node_mut(node).terminate();
+        cluster.node_mut(node).wait_end();
+        cluster.start_node(node);
+        cluster.node_mut(node).wait_ready();
+        cluster.wait_quorum(&[1, 2]);
+        println!("node {node}: quorum after {:.1?}", began.elapsed());
+        let log = cluster.node(node).log();
+        assert!(!log.contains("the lease of node 3"), "{log}");
+    }
 }
 
 /// Tools that corosync has, too, with a part of what they must print on node 1.
