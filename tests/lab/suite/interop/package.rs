@@ -86,7 +86,15 @@ fn only_a_selection_changes_the_daemon_and_corosyncs_files_survive_it() {
     machine.run("systemctl show --property NoNewPrivileges corosync | grep yes");
     machine.run(IS_INTACT);
 
-    let report = machine.run("dpkg --purge corosync-rs && ! systemctl is-active corosync");
+    let ours = machine.daemon();
+    for verb in ["remove", "purge"] {
+        let refusal = machine.run(&format!("! apt-get {verb} --yes corosync-rs"));
+        assert!(refusal.contains("takeover --back"), "{refusal}");
+        assert_eq!(machine.daemon(), ours);
+        let state = machine.run("dpkg --audit && dpkg-query -Wf '${Status}' corosync-rs");
+        assert_eq!(state, "install ok installed");
+    }
+    let report = machine.run("systemctl stop corosync && dpkg --purge corosync-rs");
     assert!(
         report.contains("belongs to the distribution's corosync again"),
         "{report}"
@@ -227,7 +235,7 @@ fn the_rpm_package_shadows_corosync_and_leaves_out_what_selinux_refuses() {
     machine.run(IS_INTACT);
 
     machine.run(&format!(
-        "rpm --erase {force} corosync-rs && systemctl enable corosync"
+        "systemctl stop corosync && rpm --erase {force} corosync-rs && systemctl enable corosync"
     ));
     assert_eq!(machine.files(), files);
     assert!(!is_ours(&machine.start_daemon()));
@@ -485,7 +493,7 @@ fn a_purge_of_the_only_daemon_leaves_the_key_and_nothing_else() {
     machine
         .run("cd /etc/corosync && cp corosync.conf corosync.conf.old && cp corosync.conf corosync.toml.old");
     // Other packages depend on it, and would have to go first.
-    machine.run("dpkg --purge --force-depends corosync-rs");
+    machine.run("systemctl stop corosync && dpkg --purge --force-depends corosync-rs");
     let left = machine.run(
         "find /etc /lib/systemd /usr/sbin /usr/libexec /var/lib /var/log -xdev -path /var/lib/dpkg -prune -o \
              -path '*corosync*' ! -path '*qdevice*' ! -path '*qnetd*' -print | sort",
