@@ -55,6 +55,10 @@ impl Plan {
         let state_dir = node_list::text(&ring::daemon().cmap()?, "system.state_dir")?;
         let state_dir = state_dir.unwrap_or_else(|| "/var/lib/corosync".to_owned());
         let at_boot = removal_at_boot(&state_dir)?;
+        if ring::running()? == Some(Implementation::Corosync) {
+            // They are from before a rollback, and the nodes may have changed since.
+            journal::remove(Path::new(&state_dir).join("votes"))?;
+        }
         let plan = Self {
             target,
             nodes,
@@ -156,7 +160,7 @@ impl Plan {
             .flatten()
         {
             let name = entry.file_name().to_string_lossy().into_owned();
-            if name.starts_with("ringid_") || name.starts_with("votes_") {
+            if name.starts_with("ringid_") {
                 journal::remove(entry.path())?;
             }
         }
