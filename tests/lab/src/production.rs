@@ -198,6 +198,19 @@ impl Testbed {
         self.await_health()
     }
 
+    /// Whether a node has lost power, or was fenced or reset.
+    #[must_use]
+    pub fn is_down(&self, node: NodeNumber) -> bool {
+        self.down.contains(&node)
+    }
+
+    /// Boots a node that is down, whose fencing may still be under way.
+    pub fn boot_suspect(&mut self, node: NodeNumber) {
+        self.down.remove(&node);
+        self.suspects = vec![node];
+        self.machines.power_on(&[node]);
+    }
+
     /// Runs a command of an administrator, which must succeed and leave the resource running.
     /// Returns its output.
     ///

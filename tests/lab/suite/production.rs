@@ -21,11 +21,13 @@ mod maintenance;
 mod search;
 pub(crate) mod site;
 mod soak;
+mod takeover;
 mod transient;
 
 pub(crate) fn tests() -> Vec<Test> {
     [
         search::tests(),
+        takeover::tests(),
         transient::tests(),
         faults::tests(),
         maintenance::tests(),

@@ -10,6 +10,9 @@
 //! Each step ends on all nodes before the next one begins. So no pacemaker sees a loss of quorum,
 //! for which sbd or `no-quorum-policy` would reset its node. If the leader is gone,
 //! [`finish_alone`] continues.
+//!
+//! One party at a time decides on the daemon: the leader while it reaches all nodes, and otherwise
+//! quorum.
 
 mod check;
 mod follower;
@@ -74,6 +77,7 @@ fn answer(request: Request) -> Result<Reply, Failure> {
         Request::Save => Plan::with(Plan::save)?,
         Request::Suspend => Plan::with(Plan::suspend)?,
         Request::Switch(daemon) => Plan::with(|plan| plan.switch(daemon))?,
+        Request::EndFirstWait => ring::end_first_wait()?,
         Request::Resume => Plan::with(Plan::resume)?,
         Request::Restore => Plan::with(Plan::restore)?,
         Request::Supervise => return Plan::with(|plan| plan.supervise()),

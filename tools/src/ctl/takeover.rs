@@ -167,11 +167,12 @@ impl Cluster {
             ));
         }
         let before = target.other();
+        // There is no rollback without a node. It may be back at any moment, find quorum, and stay.
         let daemon = if !self.suspend(before) {
             before
         } else if self.switch(target, FORMATION_STARTS * start_time) {
             target
-        } else if self.switch(before, RETURN_STARTS * start_time) {
+        } else if self.lost().is_none() && self.switch(before, RETURN_STARTS * start_time) {
             before
         } else {
             let text = "the nodes will finish on their own: all will run the same daemon within a \
@@ -286,6 +287,9 @@ impl Cluster {
     fn gather(&mut self, daemon: Implementation, limit: Duration) -> bool {
         let deadline = Instant::now() + limit;
         loop {
+            if self.lost().is_some() {
+                self.ask(Request::EndFirstWait);
+            }
             let answers = self.ask(Request::State);
             let live = self.live();
             let missing = names(&answers, |state| !has_joined(state, daemon, &live));

@@ -24,7 +24,7 @@ pub(crate) struct Cib {
     /// The cluster nodes on which pacemaker has joined, and is not shutting down.
     pub(crate) online: BTreeSet<String>,
     /// The nodes in the ring, with or without pacemaker.
-    pub(super) members: BTreeSet<String>,
+    pub(crate) members: BTreeSet<String>,
     /// The nodes on which pacemaker was told to stop, and that it has not fenced since.
     pub(super) shut_down: BTreeSet<String>,
     /// Remote and guest nodes.

@@ -1,9 +1,6 @@
 //! `corosyncctl takeover` on nodes with Debian's corosync, pacemaker, systemd and SSH.
 
-mod rounds;
-
 use std::{
-    env,
     io::{BufRead as _, BufReader},
     process::Stdio,
 };
@@ -14,23 +11,15 @@ use lab::{
     sandbox, system_tests,
 };
 
-use self::rounds::a_resource_keeps_running_through_many_changes_while_nodes_die;
 use super::package::IS_INTACT;
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::Machines;
-    let mut tests = system_tests![
+    system_tests![
         [Machines(CLUSTER_PACKAGES)] a_cluster_migrates_and_rolls_back_while_a_resource_keeps_running,
         [Machines(DEVICE_PACKAGES)] two_nodes_with_a_qdevice_get_corosync_rs_and_lose_it_again_without_restarting_a_resource,
-    ];
-    // They take half an hour. `tests/run takeover` runs them.
-    if env::var_os(rounds::NUMBER).is_some() {
-        tests.extend(system_tests![
-            [Machines(CLUSTER_PACKAGES)] all_nodes_roll_back_if_the_new_daemon_does_not_start_on_one,
-            [Machines(CLUSTER_PACKAGES)] a_resource_keeps_running_through_many_changes_while_nodes_die,
-        ]);
-    }
-    tests
+        [Machines(CLUSTER_PACKAGES)] all_nodes_roll_back_if_the_new_daemon_does_not_start_on_one,
+    ]
 }
 
 fn a_cluster_migrates_and_rolls_back_while_a_resource_keeps_running() {

@@ -142,6 +142,12 @@ fn fail_during_takeover(fencing: Fencing, fault: Fault, step: &str, leader: Lead
         println!("{fencing:?}, {step}, {leader:?}: {during:.1?}, plain failover {plain:.1?}");
         assert!(during <= plain + TAKEOVER_DELAY_MAX);
         testbed.await_health()?;
+        if matches!(step, "ready to switch" | "has been stopped") {
+            let daemon = testbed
+                .machines
+                .run(testbed.writer().node, "corosync-select --running");
+            assert_eq!(daemon, "corosync-rs", "the survivors do not roll back");
+        }
         if rounds().is_some() {
             recover(testbed)?;
         }

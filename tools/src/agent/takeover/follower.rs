@@ -21,7 +21,7 @@ use super::{
 use crate::{
     Failure,
     agent::unit::{COROSYNC, PACEMAKER},
-    pacemaker::HOW_TO_END,
+    pacemaker::{Cib, HOW_TO_END},
     say,
 };
 
@@ -74,7 +74,12 @@ impl Follower {
                 let is_complete = daemon == plan.target && members.len() == plan.nodes;
                 self.conclude(plan, is_complete)
             }
-            State::Waiting | State::Failed => self.try_other(plan),
+            State::Waiting | State::Failed => {
+                if let Err(failure) = ring::end_first_wait() {
+                    failure.tell();
+                }
+                self.try_other(plan)
+            }
             // That has stopped sbd, too, and the others are about to rely on it.
             State::Stopped if plan.needs_sbd() => {
                 self.since = Instant::now();
@@ -91,9 +96,7 @@ impl Follower {
         // Other nodes may still be switching on the leader's last request, or may still hear it.
         // Quorum that has lasted so long is not about to end for that reason.
         let is_stable = is_complete || self.since.elapsed() >= 2 * plan.start_time;
-        // If pacemaker has never stopped, or has started at a boot, this node has nothing left to
-        // decide.
-        if !is_stable && plan.may_switch() && !PACEMAKER.is_active()? {
+        if !is_stable && plan.may_switch() && !self.have_members_resumed()? {
             // Proxmox' watchdog may be armed, and would not wait so long.
             return resume_pmxcfs();
         }
@@ -110,6 +113,15 @@ impl Follower {
         plan.finish()?;
         say("the takeover has ended on this node");
         Ok(())
+    }
+
+    /// Whether pacemaker runs on all members again, so that they will stay with this daemon. Its own
+    /// one proves nothing: a boot starts it, perhaps just before the others leave.
+    fn have_members_resumed(&self) -> Result<bool, Failure> {
+        Ok(PACEMAKER.is_active()?
+            && Cib::read().is_ok_and(|cib| {
+                cib.members.len() == self.members.len() && cib.members == cib.online
+            }))
     }
 
     fn try_other(&mut self, plan: &Plan) -> Result<(), Failure> {

@@ -60,6 +60,8 @@ pub(crate) enum Request {
     Suspend,
     /// Stop the daemon, and start this one.
     Switch(Implementation),
+    /// A node has failed, so this daemon must not wait for all nodes as in a new cluster.
+    EndFirstWait,
     /// Start pacemaker, and make `/etc/pve` writable.
     Resume,
     /// Give it the tickets and attributes back. Fails until it has them.

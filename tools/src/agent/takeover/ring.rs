@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeSet, net::ToSocketAddrs as _, time::Duration};
 
-use corosync_client::quorum;
+use api::QuorumCause;
+use corosync_client::{cmap::Value, quorum};
 
 use super::{Host, Implementation, State};
 use crate::{
@@ -83,6 +84,22 @@ pub(super) fn quorate_members() -> Option<BTreeSet<u32>> {
             _ => {}
         }
     }
+}
+
+/// Lets a majority have quorum, if this daemon waits for all nodes only because it has no stored
+/// voters. That wait guards against absent nodes that are a cluster of their own. But the takeover has
+/// just seen all nodes in one ring, with the same file.
+pub(super) fn end_first_wait() -> Result<(), Failure> {
+    // corosync has no admin API, and no such wait.
+    let Some(votes) = daemon().admin().node().ok().and_then(|state| state.quorum) else {
+        return Ok(());
+    };
+    if votes.cause == Some(QuorumCause::Bootstrap) && votes.total >= votes.needed {
+        daemon()
+            .cmap()?
+            .set("quorum.cancel_wait_for_all", Value::U8(1))?;
+    }
+    Ok(())
 }
 
 /// The node list, with this node first.
