@@ -36,6 +36,10 @@ pub(crate) fn log_event_in(what: &NodeEvent, context: &EventContext) {
     for note in [details(what).as_deref(), advice(what)].iter().flatten() {
         text += &format!("; {note}");
     }
+    // Administrators compare it with the ring ID in the tools and in the other nodes' logs.
+    if let (Kind::Ring, Some(id)) = (what.kind(), context.ring) {
+        text += &format!("; ring ID {id}");
+    }
     // The target and the level of a `tracing` call must be constants.
     macro_rules! log {
         ($target:literal, $at:ident) => {
