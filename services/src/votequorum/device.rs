@@ -308,6 +308,13 @@ impl QuorumDevice {
         Ok(())
     }
 
+    /// The daemon runs again after a pause of this `length`.
+    pub(super) fn handle_pause(&mut self, now: Instant, length: Duration, settings: &Settings) {
+        if let Some(device) = settings.device {
+            self.local.handle_pause(now, length, device.timeout);
+        }
+    }
+
     /// A client has disconnected. A device that it has registered stays until it misses a poll.
     pub(super) fn disconnect(&mut self, client: ClientId) {
         self.local.forget(client);

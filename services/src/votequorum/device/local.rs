@@ -23,6 +23,9 @@ pub(super) struct LocalDevice {
     deadline: Option<Instant>,
     /// Whether the device was reported to vote for this node.
     is_told_to_vote: bool,
+    /// Until then, polls may have waited out a long pause of this daemon, or pass on an answer of the
+    /// server that has.
+    outdated_until: Option<Instant>,
 }
 
 /// A registration that is not delivered yet.
@@ -166,8 +169,23 @@ impl LocalDevice {
         self.name = Some(name);
     }
 
+    /// The daemon runs again after a pause of this `length`.
+    pub(super) fn handle_pause(&mut self, now: Instant, length: Duration, timeout: Duration) {
+        // corosync-qdevice sends no heartbeat while it waits for a reply. Its server allows 1.2
+        // timeouts after the last one, which may have been 0.8 timeouts old.
+        if length >= timeout * 2 / 5 {
+            self.outdated_until = Some(now + BACKLOG_MAX);
+        }
+    }
+
     /// The device has polled.
     pub(super) fn poll(&mut self, now: Instant, casts: bool, timeout: Duration) {
+        // The server may have given that vote to the other side since.
+        let is_outdated = self.outdated_until.is_some_and(|until| now < until);
+        let has_vote = self.state.casts && self.deadline.is_some_and(|deadline| now < deadline);
+        if is_outdated && casts && !has_vote {
+            return;
+        }
         self.deadline = Some(now + timeout);
         self.state.alive = true;
         self.state.polled = true;
@@ -248,9 +266,30 @@ impl LocalDevice {
     }
 }
 
+/// How long the daemon and corosync-qdevice may need after a pause to read what has waited.
+const BACKLOG_MAX: Duration = Duration::from_secs(1);
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_poll_that_has_waited_out_a_pause_keeps_a_vote_but_gives_none() {
+        let timeout = DeviceSettings::TIMEOUT;
+        for (seconds, casts) in [(6, true), (18, false)] {
+            let mut device = LocalDevice::default();
+            device.poll(Instant::ZERO, true, timeout);
+            let length = Duration::from_secs(seconds);
+            let now = Instant::ZERO + length;
+            device.handle_pause(now, length, timeout);
+            device.poll(now, true, timeout);
+            device.handle_timeout(now);
+            device.poll(now, true, timeout);
+            assert_eq!(device.state().casts, casts, "after {seconds} s");
+            device.poll(now + BACKLOG_MAX, true, timeout);
+            assert!(device.state().casts);
+        }
+    }
 
     #[test]
     fn a_reload_switches_master_wins_on_and_off_and_otherwise_the_device_decides() {

@@ -27,6 +27,7 @@ pub(super) fn tests() -> Vec<Test> {
         [MACHINES, DISKS] random_faults_of_three_nodes_lose_no_write,
         [MACHINES, DISKS] random_faults_of_five_nodes_lose_no_write,
         [MACHINES, DISKS] random_faults_with_a_qdevice_lose_no_write,
+        [MACHINES, DISKS] an_old_vote_of_a_qdevice_allows_no_write,
         [MACHINES, DISKS] random_faults_with_an_arbiter_lose_no_write,
         [MACHINES, DISKS] random_faults_are_measured_on_corosync,
         [MACHINES, DISKS] an_outdated_pmxcfs_never_writes_alone,
@@ -71,6 +72,16 @@ fn an_outdated_pmxcfs_never_writes_alone() {
         "restart:2:15:0 cut:3:12:6",
         "restart:1:10.5:0 cut:3:12:2",
     ]);
+}
+
+/// Node 1 gets the vote while its daemon is stalled, and loses it to node 2 before it runs again.
+fn an_old_vote_of_a_qdevice_allows_no_write() {
+    let mut series = RoundSeries::new(Flavour::Ours, ClusterShape::Qdevice);
+    for _ in 0..4 {
+        series.run(&parse("pause:2:19:0 stall:1:18.4:8.7"));
+    }
+    series.finish();
+    assert_eq!(series.excused, 0);
 }
 
 /// The only sender usually holds the token, so it can still send after the cut.
