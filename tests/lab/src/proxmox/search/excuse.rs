@@ -73,7 +73,11 @@ impl RoundHistory {
             let [first, second] = [pair[0], pair[1]];
             let start_ns = first[0].end_ns.saturating_sub(MARGIN_NS);
             let end_ns = second[second.len() - 1].end_ns + MARGIN_NS;
-            first.len() >= TURN_WRITES_MIN
+            let mut earlier = writes.iter().filter(|it| it.end_ns < second[0].end_ns);
+            let last_of_other = earlier.rfind(|it| it.node == second[0].node);
+            let silent_since = last_of_other.map_or(self.start_ns, |it| it.end_ns);
+            let was_alone = silent_since + ALONE_NS < first[first.len() - 1].end_ns;
+            (first.len() >= TURN_WRITES_MIN || was_alone)
                 && (start_ns..end_ns).contains(&lost.end_ns)
                 && self.is_handover(first[first.len() - 1], second[0])
         })
@@ -121,6 +125,8 @@ fn is_away(span: &FaultSpan, write: &AcknowledgedWrite) -> bool {
 const MARGIN_NS: u64 = 1_000_000_000;
 /// While both nodes write, one may by chance get two acknowledgements in a row.
 const TURN_WRITES_MIN: usize = 3;
+/// A shorter turn counts if the other node has written nothing for about as long as an eviction takes.
+const ALONE_NS: u64 = 5_000_000_000;
 
 #[cfg(test)]
 mod tests {
@@ -149,6 +155,19 @@ mod tests {
         assert_eq!(excuse(2, faults, &writes), Some(Excuse::QuorumInTurn));
         assert_eq!(excuse(3, faults, &writes), None);
         assert_eq!(excuse(2, "split:1:20:0", &writes), None);
+    }
+
+    #[test]
+    fn one_write_is_a_turn_only_if_the_other_node_was_not_writing() {
+        let faults = "mute:2:9:0 app-restart:1:5:8";
+        assert_eq!(
+            excuse(2, faults, &[(1, 9), (2, 14)]),
+            Some(Excuse::QuorumInTurn)
+        );
+        assert_eq!(
+            excuse(2, "mute:2:9:0 app-restart:1:5:1", &[(1, 2), (2, 3)]),
+            None
+        );
     }
 
     /// Each write is a node and a second. The first one is lost.
