@@ -49,7 +49,7 @@ causes! {
         DuplicateNode "duplicate_node" => "another live node uses this node id"
         Cloned "copied" => "the machine must rejoin after a snapshot restore or cloning"
         Evicted "evicted" =>
-            "it was away for too long, and the other nodes may count on its reset by diskless sbd"
+            "it or its pacemaker was away, and the other nodes may count on its reset by diskless sbd"
         PortTaken "port_taken" =>
             "its UDP port or IPC sockets are in use; `ss -ulxnp` shows the process"
         Failed "failed" => "it failed; see the log for the reason"

@@ -72,10 +72,15 @@ impl Cfg {
 
     /// The number of clients that want to be asked before the node stops.
     pub(crate) fn trackers(&self) -> usize {
+        self.tracking_clients().count()
+    }
+
+    /// Those clients, ascending.
+    pub(crate) fn tracking_clients(&self) -> impl Iterator<Item = ClientId> {
         self.clients
-            .values()
-            .filter(|tracking| **tracking == ShutdownTracking::On)
-            .count()
+            .iter()
+            .filter(|(_, tracking)| **tracking == ShutdownTracking::On)
+            .map(|(client, _)| *client)
     }
 
     /// Sets how long tracking clients may take to object to a shutdown. `None`: the default. A

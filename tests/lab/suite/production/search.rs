@@ -8,7 +8,10 @@ use std::{cmp::Ordering, env, str::FromStr, time::Instant};
 
 use lab::{
     Flavour,
-    production::search::{Breach, ClusterKind, FencingSearch, PlacedRound, RoundOutcome},
+    production::{
+        Fault,
+        search::{Breach, ClusterKind, FencingSearch, PlacedRound, RoundOutcome},
+    },
     sandbox::Test,
     system_tests,
 };
@@ -37,6 +40,7 @@ pub(super) fn tests() -> Vec<Test> {
         [MACHINES, DISKS] a_stalled_daemon_that_stays_cut_off_is_reset_in_time,
         [MACHINES, DISKS] a_frozen_machine_that_stays_cut_off_is_reset_in_time,
         [MACHINES, DISKS] a_pacemaker_that_is_killed_and_restarted_gives_no_second_writer,
+        [MACHINES, DISKS] a_respawned_controller_gives_no_second_writer,
         [MACHINES, DISKS] the_judge_notices_a_broken_fence_agent,
     ]
 }
@@ -120,6 +124,26 @@ fn a_pacemaker_that_is_killed_and_restarted_gives_no_second_writer() {
         "db:1 app-crash:1:2:0",
     ];
     assert_kept(&[play("migrated sbd three", &rounds)]);
+}
+
+fn a_respawned_controller_gives_no_second_writer() {
+    let mut search = FencingSearch::start(parse("migrated sbd three"));
+    for names in [
+        "pacemaker-controld",
+        "pacemaker-based",
+        "pacemaker-controld pacemaker-fenced pacemaker-based pacemaker-attrd",
+    ] {
+        // This moves the resource away from the DC, whose successor would first have to be elected.
+        // An orderly restart must cost nothing.
+        let outcome = search.run(&parse("db:2 app-restart:3:3:0"));
+        assert!(
+            outcome.lost.is_empty() && outcome.stuck.is_none(),
+            "{outcome}"
+        );
+        let failover = search.testbed.fail_over(Fault::PacemakerChildCrash(names));
+        let failover = failover.unwrap_or_else(|violation| panic!("{names}: {violation}"));
+        log(&format!("{names}: {failover:.1?}"));
+    }
 }
 
 fn the_judge_notices_a_broken_fence_agent() {

@@ -316,6 +316,30 @@ fn other_clients_than_the_fencer_stall_no_longer_than_token_and_consensus() {
 }
 
 #[test]
+fn a_respawned_controller_ends_the_daemon_and_a_restart_of_pacemaker_does_not() {
+    for (is_restart, expected) in [(false, &[2][..]), (true, &[])] {
+        let mut net = cluster(3);
+        join_group(&mut net, 2, CONTROLLER_CPG.0, b"crmd\0");
+        net.run_for(SETTLED);
+        net.ask(2, CONTROLLER_CPG.0, cpg::Request::Finalize);
+        net.run_for(Duration::from_secs(1));
+        if is_restart {
+            net.with(2, |executive, now| {
+                let stop = Request::Cfg(cfg::Request::TrackStop);
+                executive.handle(now, NodeInput::Request(PACEMAKER, stop));
+                let joined = ClientChange::Joined(Service::Cfg, ClientProcess::ROOT);
+                executive.handle(now, NodeInput::Client(OTHER_TRACKER, joined));
+                let track = Request::Cfg(cfg::Request::TrackStart { flags: 0 });
+                executive.handle(now, NodeInput::Request(OTHER_TRACKER, track));
+            });
+        }
+        join_group(&mut net, 2, 8, b"crmd\0");
+        net.run_for(SETTLED);
+        assert_eq!(evicted(&net), expected);
+    }
+}
+
+#[test]
 fn an_orderly_stop_delays_nothing() {
     let mut net = cluster(3);
     net.with(3, |node, now| node.handle(now, NodeInput::Leave));
