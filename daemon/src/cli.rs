@@ -138,7 +138,8 @@ Exit status:
   30  another live node of the cluster uses this node id
   31  the node was killed (`corosync-cfgtool -k`)
   32  this machine was restored from a memory snapshot, or cloned: restart the daemon
-  33  the node left the cluster for `corosyncctl restart`: restart the daemon";
+  33  the node left the cluster for `corosyncctl restart`: restart the daemon
+  34  the other nodes may count on a reset by diskless sbd: do not restart the daemon";
 
 #[cfg(test)]
 mod tests {
