@@ -330,6 +330,26 @@ impl File {
         }))
     }
 
+    /// A file without a version is never replaced, so an absent node will not catch up.
+    fn warn_of_nodes_left_behind(&self) {
+        if self.before.version() > 0 {
+            return;
+        }
+        for listed in self.text.nodes() {
+            if let Some(node) = self.number(&listed)
+                && self.state.nodes.contains_key(&node)
+                && !self.state.is_member(node)
+            {
+                crate::say(&format!(
+                    "warning: {} is absent, and gets no changes while its file has no \
+                     config_version: copy {} there before it returns",
+                    self.state.label(node),
+                    self.path.display()
+                ));
+            }
+        }
+    }
+
     /// Prints what to do if the changes include local settings. Each node would keep its own.
     fn refuse_local(&self, as_json: bool) -> Option<Exit> {
         let local = self.text.local_differences(&self.before);
@@ -412,6 +432,9 @@ impl File {
             }),
             FileOwner::Proxmox => cluster_file::replace(daemon, &self.before, &self.text)?,
         };
+        if result.is_ok() {
+            self.warn_of_nodes_left_behind();
+        }
         match result {
             // The daemon of a removed node is stopping.
             Ok(()) if force.is_set && stays => command::await_quorum(daemon).map(|()| None),

@@ -41,6 +41,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [] a_removal_says_why_it_cannot_rotate_the_key,
         [] the_key_is_rotated_after_a_removal_whose_votes_are_stored_late,
         [] a_change_is_applied_everywhere_or_nowhere,
+        [] a_node_whose_file_has_no_version_keeps_it_and_the_command_warns,
         [] nodes_keep_their_own_local_settings_through_changes_and_catching_up,
         [] a_change_is_made_neither_from_an_older_file_nor_without_quorum,
         [] a_change_does_not_undo_what_was_edited_while_its_node_was_away,
@@ -510,6 +511,30 @@ fn a_node_that_was_away_gets_the_newer_configuration_although_it_does_not_know_a
         (said == "runtime.config.totem.token (u32) = 1700\n").then_some(())
     });
     assert!(is_applied.is_some(), "{said}");
+}
+
+fn a_node_whose_file_has_no_version_keeps_it_and_the_command_warns() {
+    let mut cluster = start(&Spec {
+        flavour: Flavour::Ours,
+        ..Spec::default()
+    });
+    cluster.node_mut(3).kill();
+    wait_members(&cluster, &[1, 2]);
+    let (code, said) = ctl(&cluster, 1, &["config", "set", "totem.join", "60"]);
+    assert!(
+        code == Some(0) && said.contains("\"node3\" is absent"),
+        "{said}"
+    );
+    cluster.start_node(3);
+    wait_members(&cluster, &[1, 2, 3]);
+    succeed(&cluster, 1, &["config", "set", "totem.config_version", "2"]);
+    wait_config(&cluster, 3, |text| text.contains("join = 60"));
+    assert!(
+        !cluster
+            .node(3)
+            .log()
+            .contains("has a newer configuration file")
+    );
 }
 
 fn a_change_is_applied_everywhere_or_nowhere() {
