@@ -226,6 +226,11 @@ impl Checks {
         if let Some(text) = read(CONF) {
             self.shared(CONF, cluster_wide_settings(&text));
         }
+        // Either direction can end with corosync, which ignores that key.
+        let local = config::load(Path::new(CONF)).map(|it| it.cluster.local);
+        if local.is_ok_and(|node| node.bound != node.addresses) {
+            self.fault("corosync does not know ring0_bind: behind NAT, switch the daemons by hand");
+        }
         if let Ok(key) = fs::read(KEY) {
             self.shared(KEY, key);
         }
