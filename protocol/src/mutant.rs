@@ -322,6 +322,8 @@ mutants! {
     PmxcfsHearsLeaseGap,
     /// The group of pmxcfs loses its forced quorum as soon as other daemons return.
     JoinEndsGroupQuorum,
+    /// The group of pmxcfs regains quorum without the members that have just left it.
+    LeaversNotAwaited,
     /// pmxcfs gets another node's write before a quorum has it.
     MinorityStoresWrites,
     /// A sender gets its safe message back before the others know that it is stable.

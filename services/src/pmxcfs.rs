@@ -8,6 +8,7 @@
 //! |---|---|
 //! | It has quorum only while the nodes in its group have. | An outdated pmxcfs writes alone, on the vote of a daemon whose pmxcfs is away. |
 //! | Nodes that join the ring do not take that quorum away. | When their return ends a force, the only pmxcfs with the latest writes leaves, and they go on without it. |
+//! | A group that has lost quorum waits for its [`leavers`]. | After a restart, the first to return go on without the last write of the others. |
 //! | It reads each write with the quorum that the write had: see [`feed`]. | One member acknowledges a write that the others discard. |
 //! | It gets no write that only a minority has. | The database with the most writes wins a merge, so that minority undoes the first writes of the majority. |
 //! | It is disconnected if it hangs, and the others have quorum without it. | All nodes wait for it, until their watchdogs reset them. |
@@ -16,10 +17,11 @@
 //! with quorum have a Proxmox host in common.
 //!
 //! A Proxmox host reports in each sync, and whenever it changes, whether its pmxcfs hangs. That is
-//! one byte, 0 or 1. In a sync, a second byte of 1 says that it is an incumbent. A later release may
-//! append fields.
+//! one byte, 0 or 1. In a sync, a second byte of 1 says that it is an incumbent. A third byte of 1 says
+//! that nobody should wait for its pmxcfs any longer. A later release may append fields.
 
 mod feed;
+mod leavers;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,7 +37,7 @@ use protocol::{
 use tracing::info;
 use votes::{Tally, VoteState, lease::QuorumLease};
 
-use self::feed::Feed;
+use self::{feed::Feed, leavers::Leavers};
 use crate::{
     cpg::{Cpg, TYPE_SAFE},
     node::{
@@ -66,6 +68,7 @@ pub(crate) struct Pmxcfs {
     incumbents: BTreeSet<u32>,
     /// The result of that count.
     outcome: VoteOutcome,
+    leavers: Leavers,
     /// Whether this node and another one of the group could be cut off together as a minority.
     has_weak_partner: bool,
     /// Whether this node has quorum: see [`Self::follow_lease`].
@@ -86,6 +89,7 @@ impl Pmxcfs {
             group: Vec::new(),
             incumbents: BTreeSet::new(),
             outcome: VoteOutcome::TooFew,
+            leavers: Leavers::default(),
             has_weak_partner: false,
             has_lease: false,
             awaited: Vec::new(),
@@ -110,6 +114,7 @@ impl Pmxcfs {
         self.hosts.retain(|node| *node == this);
         self.hung.retain(|node| *node == this);
         self.incumbents.clear();
+        self.leavers = Leavers::default();
         let mut report = vec![u8::from(self.hung.contains(&this))];
         if is_intact && self.has_lease && self.may_have_votes() {
             report.push(1);
@@ -121,6 +126,9 @@ impl Pmxcfs {
     pub(crate) fn handle_report(&mut self, sender: NodeId, report: &[u8]) {
         if report.get(1) == Some(&1) {
             self.incumbents.insert(sender.get());
+        }
+        if report.get(2) == Some(&1) {
+            self.leavers.handle_given_up(sender.get());
         }
         // This node's own report may be outdated when it comes back.
         if sender != self.node {
@@ -143,7 +151,11 @@ impl Pmxcfs {
             self.awaited.clear();
             return;
         }
-        self.outcome = VoteOutcome::of_some(votes, &self.tally(votes, |_| true));
+        self.leavers.follow(&self.group);
+        let awaits_leavers = self.outcome == VoteOutcome::TooFew && !self.leavers.is_empty();
+        if !awaits_leavers {
+            self.outcome = VoteOutcome::of_some(votes, &self.tally(votes, |_| true));
+        }
         if self.outcome == VoteOutcome::TooFew
             && self.has_incumbents(votes, |node| self.group.contains(&node))
         {
@@ -168,7 +180,7 @@ impl Pmxcfs {
             // No warning, because this is usual for some seconds after a start.
             info!(
                 "/etc/pve is read-only until pmxcfs has connected on more nodes: it is missing on \
-                 {}; if that lasts for over 12 s, see `systemctl status pve-cluster` there, and \
+                 {}; if that lasts for over 15 s, see `systemctl status pve-cluster` there, and \
                  `corosyncctl doctor`",
                 api::list_ids(&awaited)
             );
@@ -310,8 +322,9 @@ impl Pmxcfs {
             feed.send(now, is_quorate, quorum, out);
         }
         let hangs = self.feeds.values().any(|it| it.hung_for() >= REPORT_AFTER);
-        if self.set_hung(self.node, hangs) {
-            let report = vec![Topic::Pmxcfs as u8, u8::from(hangs)].into();
+        let gives_up = self.leavers.poll_give_up(now, self.node.get());
+        if self.set_hung(self.node, hangs) || gives_up {
+            let report = vec![Topic::Pmxcfs as u8, u8::from(hangs), 0, u8::from(gives_up)].into();
             out.send(OrderedMessage::own(
                 Class::Control,
                 Guarantee::Agreed,
@@ -360,7 +373,8 @@ impl Pmxcfs {
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        self.feeds.values().filter_map(Feed::poll_timeout).min()
+        let feeds = self.feeds.values().filter_map(Feed::poll_timeout);
+        feeds.chain(self.leavers.poll_timeout()).min()
     }
 }
 

@@ -24,6 +24,7 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::QuorumOvertakesWrites => scenario!(pmxcfs_sleeps_through_an_eviction),
         M::PmxcfsHearsLeaseGap => scenario!(the_switch_returns_at_the_last_moment),
         M::JoinEndsGroupQuorum => scenario!(the_others_return_to_a_forced_node),
+        M::LeaversNotAwaited => scenario!(the_last_writer_returns_last),
         M::MinorityStoresWrites => scenario!(a_minority_returns_to_an_idle_majority),
         M::OwnSafeMessageFirst => scenario!(a_safe_message_reaches_its_sender_last),
         M::HungPmxcfsStays => scenario!(a_disk_hangs_and_another_node_restarts),

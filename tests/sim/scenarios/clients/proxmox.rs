@@ -22,6 +22,17 @@ fn writes_under_force_outlast_the_return_of_the_others() {
 }
 
 #[test]
+fn a_restart_of_pmxcfs_on_all_nodes_loses_no_write() {
+    plans::the_last_writer_returns_last();
+}
+
+#[test]
+fn a_pmxcfs_that_stays_away_is_awaited_for_a_limited_time() {
+    let gaps = plans::gaps(&plans::steady(plans::THREE, "kill:2:1:0 kill:3:40:0"));
+    assert!((15..18).contains(&gaps[0]), "{gaps:?}");
+}
+
+#[test]
 fn a_minority_undoes_no_write_of_the_majority() {
     plans::a_minority_returns_to_an_idle_majority();
 }

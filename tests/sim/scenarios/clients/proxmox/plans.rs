@@ -103,6 +103,15 @@ pub(crate) fn the_others_return_to_a_forced_node() {
     }
 }
 
+/// pmxcfs restarts on all nodes. On nodes 1 and 2, it has not read the last writes of node 3.
+pub(crate) fn the_last_writer_returns_last() {
+    play(
+        THREE,
+        2,
+        "hang:1:2.5:0 hang:2:2.5:0 kill:1:1:2 kill:2:1:2 kill:3:8:2",
+    );
+}
+
 /// When it wakes, its last write, the loss of quorum and the return all wait for it.
 pub(crate) fn pmxcfs_sleeps_through_an_eviction() {
     play(THREE, 4, "cut:1:9:0 hang:1:12:1");

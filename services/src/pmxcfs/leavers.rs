@@ -1,0 +1,62 @@
+//! The nodes whose pmxcfs has just left the group, and will probably be back.
+//!
+//! pmxcfs does not read its last events before it exits. If it restarts on all nodes at once, gamma
+//! may have acknowledged a write that alpha and beta have not stored. They must not go on without
+//! gamma only because they are back first. So a group that has lost quorum waits for its leavers.
+//!
+//! All members must end that wait at the same position in the total order. So only the daemon of a
+//! leaver has a timer, and it sends a message when it gives up.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use protocol::{Instant, mutant};
+
+/// The leavers of the present ring. Each sync starts with none, because the members of a new ring
+/// need not have seen the same ones.
+#[derive(Debug, Default)]
+pub(super) struct Leavers {
+    nodes: BTreeSet<u32>,
+    /// The nodes that were in the group when it was last followed.
+    group: Vec<u32>,
+    /// `None` unless this node is a leaver.
+    gives_up_at: Option<Instant>,
+}
+
+impl Leavers {
+    /// These nodes are in the group now.
+    pub(super) fn follow(&mut self, group: &[u32]) {
+        if mutant!(LeaversNotAwaited) {
+            return;
+        }
+        self.nodes.extend(&self.group);
+        self.nodes.retain(|node| !group.contains(node));
+        self.group = group.to_vec();
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.nodes.is_empty()
+    }
+
+    /// The daemon of this node no longer expects its pmxcfs back.
+    pub(super) fn handle_given_up(&mut self, node: u32) {
+        self.nodes.remove(&node);
+    }
+
+    /// Whether `this` node has to tell the others now that it gives up.
+    pub(super) fn poll_give_up(&mut self, now: Instant, this: u32) -> bool {
+        if !self.nodes.contains(&this) {
+            self.gives_up_at = None;
+            return false;
+        }
+        let is_due = self.gives_up_at.take_if(|at| *at <= now).is_some();
+        self.gives_up_at.get_or_insert(now + RETURN_MAX);
+        is_due
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.gives_up_at
+    }
+}
+
+/// A pmxcfs that has left for lack of quorum can need two attempts to join, each after 6 s.
+const RETURN_MAX: Duration = Duration::from_secs(15);
