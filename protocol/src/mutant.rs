@@ -310,6 +310,8 @@ mutants! {
     OwnMessageAtOnce,
     /// An evicted node merges at once, without a ring of its own in between.
     EvictedMergesAtOnce,
+    /// A node that has left Recovery never installs that ring, even if the other members have.
+    RingNotInstalledLate,
     /// Clients get the last messages of a ring before they hear that they have lost quorum.
     LastMessagesAtOnce,
     /// A node's vote counts for pmxcfs although its own pmxcfs is not in the group.

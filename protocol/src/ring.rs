@@ -88,6 +88,9 @@ pub struct Ring {
     /// The newest token of the current batch of frames. It is handled after the batch, so that this
     /// node does not request frames that have just arrived.
     pending: Option<Token>,
+    /// The last Recovery, if this node has left it so late that other members may have completed it:
+    /// see [`Self::install_late`].
+    abandoned: Option<Recovery>,
     parts: Parts,
     roll_call: RollCall,
     /// The last incarnation of each node that has announced its departure.
@@ -111,6 +114,7 @@ impl Ring {
             common,
             state: State::Listen,
             pending: None,
+            abandoned: None,
             parts: Parts::default(),
             roll_call: RollCall::default(),
             departed: BTreeMap::new(),
@@ -447,6 +451,7 @@ impl Ring {
         }
         self.common.timers = Timers::default();
         self.common.trace.note(|| TraceEvent::Entered(Phase::Left));
+        self.abandoned = None;
         self.state = State::Left;
         self.common.outputs.push_back(Output::Left);
     }
@@ -636,7 +641,19 @@ impl Ring {
         if from != self.common.me {
             self.common.stats.received.count_received(&frame);
         }
+        if let Some(recovery) = self
+            .abandoned
+            .take_if(|it| it.is_installed_elsewhere(&frame))
+        {
+            self.install_late(recovery, from.node);
+        }
         match frame {
+            // It is not delivered yet, because the plan of that Recovery may still decide on that.
+            Frame::Regular(regular) if self.abandoned.is_some() => {
+                if regular.head.ring == self.common.installed.ring {
+                    self.common.take_regular(&regular);
+                }
+            }
             Frame::Regular(regular) => {
                 let head = &regular.head;
                 let installed = &self.common.installed;
@@ -679,6 +696,19 @@ impl Ring {
             }
         }
         Ok(())
+    }
+
+    /// Installs a ring that other members have installed after this node had given it up, and ends
+    /// it at once.
+    ///
+    /// Otherwise they would come from different rings next time. Clients would see this node leave
+    /// and return, although it was never away, and Pacemaker would fence it.
+    fn install_late(&mut self, recovery: Recovery, informant: NodeId) {
+        recovery.install(&mut self.common);
+        self.common.stats.count_operational();
+        debug!(ring = %self.common.installed.ring, "installed a ring that has already ended");
+        self.roll_call.begin(&mut self.common);
+        self.step(Step::gather(GatherCause::Join(informant)));
     }
 
     fn on_token(&mut self, from: Member, token: Token) {
@@ -871,6 +901,11 @@ impl Ring {
                 if let State::Operational(operational) = &state {
                     common.tried = operational.merge.tries(common).collect();
                 }
+                if let State::Recovery(recovery) = state
+                    && recovery.may_succeed_elsewhere()
+                {
+                    self.abandoned = Some(recovery);
+                }
                 let mut gather = Gather::new(common, cause, without);
                 let next = gather.update(common);
                 self.state = State::Gather(gather);
@@ -884,6 +919,8 @@ impl Ring {
                 Step::Stay
             }
             (Step::Recovery(token), State::Commit(commit)) => {
+                // All members have now read that this node comes from the installed ring.
+                self.abandoned = None;
                 common.stats.recovery_entered += 1;
                 common.trace.note(|| TraceEvent::Entered(Phase::Recovery));
                 self.state = State::Recovery(Recovery::new(common, commit.retransmitter, token));

@@ -32,6 +32,7 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::LastMessagesAtOnce => scenario!(a_ring_ends_before_the_lease),
         M::EvictedMergesAtOnce => scenario!(an_evicted_sender_resumes),
         M::SecondJoinAccepted => scenario!(a_client_joins_again_after_its_leave),
+        M::RingNotInstalledLate => scenario!(a_cut_ends_while_the_next_ring_is_installed),
         M::EvictedNodeRejoins => scenario!(a_cut_ends_just_after_the_eviction),
         M::FencerNotDelayed => scenario!(a_node_stays_cut_off),
         M::SbdReassuredAfterPause => scenario!(a_daemon_is_paused_and_stays_cut_off),

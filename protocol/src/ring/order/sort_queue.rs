@@ -41,6 +41,11 @@ impl SortQueue {
         self.released
     }
 
+    /// The highest sequence number that was received.
+    pub(crate) fn highest(&self) -> Seq {
+        Seq(self.released.0 + self.slots.len() as u64)
+    }
+
     fn index(&self, seq: Seq) -> Option<usize> {
         let offset = seq.0.checked_sub(self.released.0)?.checked_sub(1)?;
         if offset >= SPAN_MAX {

@@ -84,12 +84,7 @@ pub(crate) struct Operational {
 impl Operational {
     pub(crate) fn new(common: &mut Common, retransmitter: TokenRetransmitter) -> Self {
         common.timers.clear();
-        common.measure_paths();
         let now = common.now;
-        common.visits = Visits {
-            previous: now,
-            last: now,
-        };
         let installed = &common.installed;
         let newest = installed.queue.get(installed.high_seen);
         let last = LastFrame {

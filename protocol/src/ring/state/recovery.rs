@@ -9,7 +9,7 @@ use crate::{
     mutant,
     ring::{
         cause::{GatherCause, Step},
-        common::Common,
+        common::{Common, Visits},
         order::{installed::Installed, recovery_plan::Plan, sort_queue::SortQueue},
         output::{Configuration, Guarantee, Output},
         retransmit::{request_list, token_retransmitter::TokenRetransmitter},
@@ -17,7 +17,7 @@ use crate::{
         timers::Timer,
         trace::{Point, TraceEvent},
     },
-    wire::{CommitToken, FlapRecord, Join, Regular, RegularHead, Terms, Token},
+    wire::{CommitToken, FlapRecord, Frame, Join, Regular, RegularHead, Terms, Token},
 };
 
 /// From the second visit of the commit token to the installation (Amir et al. 1995, section 4.4).
@@ -37,6 +37,8 @@ pub(crate) struct Recovery {
     early: SortQueue,
     /// The representative has started the regular token.
     started: bool,
+    /// This node has reported in the token that it lacks no frame.
+    is_complete: bool,
 }
 
 impl Recovery {
@@ -70,6 +72,7 @@ impl Recovery {
             flaps: token.flaps.records,
             early: SortQueue::default(),
             started: false,
+            is_complete: false,
         }
     }
 
@@ -101,6 +104,7 @@ impl Recovery {
             // these nodes' messages beyond a hole. If this attempt then fails here, this node must
             // still deliver them in the next one.
             common.installed.oblige(self.plan.nodes());
+            self.is_complete = true;
             token.complete = token.complete.saturating_add(1).min(members);
         } else if token.complete < members {
             // Members count only in a row. Otherwise the others would be counted again in the next
@@ -157,6 +161,34 @@ impl Recovery {
         }
     }
 
+    /// Whether another member may install the ring even if this node gives up now. That needs
+    /// this node's word that it lacks no frame.
+    pub(crate) fn may_succeed_elsewhere(&self) -> bool {
+        if mutant!(RingNotInstalledLate) {
+            return false;
+        }
+        self.is_complete
+    }
+
+    /// Whether a frame shows that another member has installed the ring.
+    pub(crate) fn is_installed_elsewhere(&self, frame: &Frame<'_>) -> bool {
+        let ring = self.retransmitter.ring();
+        match frame {
+            // The number is enough: each member has accepted this ring, and so no other with it.
+            Frame::Join(Join { reach, .. }) => reach.rows.iter().any(|row| {
+                let owner = reach.members.get(usize::from(row.owner));
+                row.ring.is_some_and(|installed| installed.seq == ring.seq)
+                    && owner.is_some_and(|owner| self.retransmitter.route().contains(owner))
+            }),
+            // If all such joins were lost, this is the last chance before the next ring.
+            Frame::CommitToken(token) => {
+                let mut reports = token.entries.iter().flat_map(|entry| &entry.report);
+                reports.any(|report| report.old_ring == ring)
+            }
+            _ => false,
+        }
+    }
+
     /// Ends the old configuration and installs the new one. The plan alone decides what is
     /// delivered in the old regular and what in the transitional configuration (Moser et al. 1994).
     pub(crate) fn install(self, common: &mut Common) -> TokenRetransmitter {
@@ -206,9 +238,15 @@ impl Recovery {
         common.packer.hold();
         common.formed = true;
         common.installed = Installed {
+            high_seen: self.early.highest(),
             queue: self.early,
             ..Installed::new(ring, members.clone(), self.terms)
         };
+        common.visits = Visits {
+            previous: common.now,
+            last: common.now,
+        };
+        common.measure_paths();
         common.refresh_ring_report();
         common.configure(Configuration::Regular { ring, members });
         self.retransmitter

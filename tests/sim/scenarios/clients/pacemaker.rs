@@ -12,6 +12,11 @@ fn a_cut_ends_just_after_the_eviction() {
 }
 
 #[test]
+fn a_cut_ends_while_the_next_ring_is_installed() {
+    plans::a_cut_ends_while_the_next_ring_is_installed();
+}
+
+#[test]
 fn a_node_stays_cut_off() {
     plans::a_node_stays_cut_off();
 }

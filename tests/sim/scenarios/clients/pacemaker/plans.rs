@@ -27,6 +27,11 @@ pub(crate) fn a_cut_ends_just_after_the_eviction() {
     assert_eq!(play(SHORT_SBD, "cut:3:9:0").lost, [2].into());
 }
 
+/// The link from node 2 to node 1 times out just before the other two install a ring of all three.
+pub(crate) fn a_cut_ends_while_the_next_ring_is_installed() {
+    play(904_996, "cut:1:7.324:0 deaf:1:3.905:2.141");
+}
+
 pub(crate) fn a_node_stays_cut_off() {
     for node in 1..=3 {
         play(SHORT_SBD, &format!("cut:{node}:30:0"));

@@ -33,6 +33,26 @@ fn a_member_lost_at_any_moment_of_forming_a_ring_is_left_out_at_once() {
     }
 }
 
+#[test]
+fn a_member_that_gives_up_a_ring_at_any_moment_stays_with_the_others() {
+    for (node, steps) in (1..=3).flat_map(|node| (0..40).map(move |steps| (node, steps))) {
+        let mut net = Net::new(3);
+        net.run_for(Duration::from_millis(100));
+        net.say(1, "before");
+        net.with(1, Ring::gather);
+        net.run_for(HOP / 2 * steps);
+        net.with(node, Ring::gather);
+        net.run_for(secs(1));
+        for other in [2, 3] {
+            assert_eq!(
+                net.seen(1),
+                net.seen(other),
+                "node {node}, {steps} half hops"
+            );
+        }
+    }
+}
+
 /// Partitions four nodes `steps` half hops after a membership change has begun, while messages of
 /// both guarantees are on their way. Then the partition heals.
 fn fall_apart(steps: u32, disorder: bool, lose: Option<u64>, side: fn(u32) -> u32) {
