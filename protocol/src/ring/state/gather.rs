@@ -502,12 +502,7 @@ impl Gather {
     /// member reaches. Links come up and break pair by pair, so the missing ones get a short grace
     /// period.
     fn may_still_be_linked(&self, common: &Common) -> bool {
-        // A restart shows before the new daemon's links are up. Without this wait, clients would see
-        // a view without the node, and then a merge.
-        if let Some(node) = self.restarted
-            && self.chosen.iter().all(|member| member.node != node)
-            && common.now.since(self.began) < common.settings.listen
-        {
+        if self.awaits_restarted(common) {
             return true;
         }
         let near = |member| {
@@ -531,6 +526,20 @@ impl Gather {
         common.now.since(self.changed) < common.settings.listen
             && common.now.since(self.began) < common.settings.consensus * LINKS_CONSENSUS
             && left_out.any(|member| gathers(member) && !self.is_kept_out(common, member))
+    }
+
+    /// A restart shows before the new daemon's links are up. If the ring did not wait for them,
+    /// clients would see a view without the node, and Pacemaker would start its resources elsewhere.
+    /// The node gets as much time as if it had stayed silent.
+    fn awaits_restarted(&self, common: &Common) -> bool {
+        let Some(node) = self.restarted else {
+            return false;
+        };
+        let mut incarnations = self.candidates(common).filter(|member| member.node == node);
+        let is_decided =
+            incarnations.any(|it| self.chosen.contains(&it) || self.is_kept_out(common, it));
+        let eviction = common.visits.last + common.token_timeout();
+        !is_decided && common.now < eviction.max(self.began + common.settings.listen)
     }
 
     /// Accepts a proposed ring if its members are the ones that this node has chosen. If this node

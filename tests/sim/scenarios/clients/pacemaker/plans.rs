@@ -77,7 +77,8 @@ pub(crate) fn a_busy_controller_is_evicted() {
 }
 
 pub(crate) fn a_restarted_daemon_waits_for_its_controller() {
-    for has_controller in [true, false] {
+    // The long delay stands for a machine that is too busy to answer.
+    for (has_controller, delay_ms) in [(true, 25), (false, 25), (true, 200)] {
         let options = Options {
             timing: Timing::migrated(3),
             // The exchange of keys then takes longer than a ring of the others.
@@ -89,7 +90,7 @@ pub(crate) fn a_restarted_daemon_waits_for_its_controller() {
         let before = world.rings_told();
         world.crash("a");
         let slow = Quality {
-            delay: Duration::from_millis(25),
+            delay: Duration::from_millis(delay_ms),
             ..Quality::default()
         };
         for peer in [1, 2] {
@@ -100,10 +101,7 @@ pub(crate) fn a_restarted_daemon_waits_for_its_controller() {
         assert!(world.nodes()[0].ready, "Pacemaker starts only then");
         assert_eq!(world.most_rings_since(&before, ["b", "c"]), 0);
         if has_controller {
-            assert_eq!(
-                Stacks::accompany(&mut world, 1, Duration::from_secs(1)),
-                Ok(())
-            );
+            assert_eq!(Stacks::accompany(&mut world, 1, 40 * slow.delay), Ok(()));
         } else {
             world.run_for(Duration::from_secs(4));
         }
