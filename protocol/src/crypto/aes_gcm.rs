@@ -1,44 +1,50 @@
-//! The AES-256-GCM suite, with two implementations of the cipher that write the same bytes.
-//!
-//! | module | implementation | used for datagrams |
-//! |---|---|---|
-//! | `native` | assembler, from the crate `ring` | with the feature `native-cipher`, which is on by default |
-//! | `portable` | Rust, from the crate `aes-gcm` | without it |
-//!
-//! Nodes with different implementations form one cluster. `docs/decisions/0009-two-ciphers.md` has
-//! the reasons and benchmarks.
+//! The AES-256-GCM suite. The cipher is that of the crate `aes-gcm`, which uses the CPU's AES
+//! instructions if it finds them at run time.
 
-#[cfg(feature = "native-cipher")]
-pub(super) mod native;
-pub(super) mod portable;
 #[cfg(test)]
 mod tests;
 
+use aes_gcm::{
+    KeyInit,
+    aead::{AeadInOut, array::Array},
+};
 use zeroize::Zeroizing;
-
-#[cfg(feature = "native-cipher")]
-use native::Aes256Gcm;
-#[cfg(not(feature = "native-cipher"))]
-use portable::Aes256Gcm;
 
 use super::{Salt, TAG_BYTES};
 
-/// An implementation of AES-256-GCM: one key, expanded. It is wiped from memory when it is dropped.
-pub(super) trait Aead {
-    /// Expands a key.
-    fn new(key: &[u8; 32]) -> Self;
+/// One key, expanded. It is wiped from memory when it is dropped.
+pub(super) struct Aes256Gcm(aes_gcm::Aes256Gcm);
+
+impl Aes256Gcm {
+    pub(super) fn new(key: &[u8; 32]) -> Self {
+        Self(aes_gcm::Aes256Gcm::new(key.into()))
+    }
 
     /// Encrypts `text` in place and returns the tag, which also covers `associated`.
-    fn seal(&self, nonce: [u8; 12], associated: &[u8], text: &mut [u8]) -> [u8; TAG_BYTES];
+    pub(super) fn seal(
+        &self,
+        nonce: [u8; 12],
+        associated: &[u8],
+        text: &mut [u8],
+    ) -> [u8; TAG_BYTES] {
+        self.0
+            .encrypt_inout_detached(&Array(nonce), associated, text.into())
+            .expect("a datagram is far below GCM's 64 GiB")
+            .into()
+    }
 
-    /// Decrypts `text` in place. Returns `false` if the tag is wrong; `text` is then destroyed.
-    fn open(
+    /// Decrypts `text` in place. Returns `false` if the tag is wrong; `text` is then useless.
+    pub(super) fn open(
         &self,
         nonce: [u8; 12],
         associated: &[u8],
         text: &mut [u8],
         tag: &[u8; TAG_BYTES],
-    ) -> bool;
+    ) -> bool {
+        self.0
+            .decrypt_inout_detached(&Array(nonce), associated, text.into(), &Array(*tag))
+            .is_ok()
+    }
 }
 
 /// One key with its initialisation vector. The nonce is the vector XOR the lower half of the packet

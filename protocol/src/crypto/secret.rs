@@ -22,7 +22,7 @@ use zeroize::Zeroizing;
 
 use super::{
     ClusterKey, Header, KeyId, Protection, Suite, TAG_BYTES,
-    aes_gcm::{Aead, AesGcmCipher, portable::Aes256Gcm},
+    aes_gcm::{Aes256Gcm, AesGcmCipher},
     noise::Key,
 };
 

@@ -396,8 +396,8 @@ fn cargo() -> Command {
     cargo
 }
 
-/// Removes what cargo tells this test about its package. The build script of `ring` depends on
-/// these variables: with them, most of the workspace would be compiled again.
+/// Removes what cargo tells this test about its package. A build script can depend on these
+/// variables, and its crate would then be compiled again.
 fn forget_package(command: &mut Command) {
     let names = env::vars_os().map(|(name, _)| name);
     let is_of_package = |name: &std::ffi::OsString| {

@@ -1,6 +1,6 @@
-//! Both implementations against published vectors, and against each other.
+//! The cipher against published vectors.
 
-use super::{Aead, portable};
+use super::Aes256Gcm;
 use crate::crypto::tests::hex;
 
 /// Key, nonce, associated data, text, encrypted text and tag: cases 13, 14 and 16 of "The
@@ -34,9 +34,10 @@ const VECTORS: [[&str; 6]; 3] = [
     ],
 ];
 
-fn check_vectors<A: Aead>() {
+#[test]
+fn the_cipher_is_aes_256_gcm() {
     for [key, nonce, associated, text, sealed, tag] in VECTORS.map(|vector| vector.map(hex)) {
-        let cipher = A::new(key.first_chunk().unwrap());
+        let cipher = Aes256Gcm::new(key.first_chunk().unwrap());
         let nonce = *nonce.first_chunk().unwrap();
         let mut bytes = text.clone();
         let made = cipher.seal(nonce, &associated, &mut bytes);
@@ -46,82 +47,5 @@ fn check_vectors<A: Aead>() {
         );
         assert!(cipher.open(nonce, &associated, &mut bytes, &made));
         assert_eq!(bytes, text);
-    }
-}
-
-#[test]
-fn the_portable_cipher_is_aes_256_gcm() {
-    check_vectors::<portable::Aes256Gcm>();
-}
-
-#[cfg(feature = "native-cipher")]
-mod native {
-    use proptest::prelude::*;
-
-    use super::{
-        super::{TAG_BYTES, native::Aes256Gcm},
-        *,
-    };
-
-    #[test]
-    fn the_native_cipher_is_aes_256_gcm() {
-        check_vectors::<Aes256Gcm>();
-    }
-
-    #[test]
-    fn a_wiped_key_is_gone() {
-        let tag = |cipher: &Aes256Gcm| cipher.seal([0; 12], b"", &mut []).to_vec();
-        let of_zeros = hex(VECTORS[0][5]);
-        let mut cipher = Aes256Gcm::new(&[7; 32]);
-        assert_ne!(tag(&cipher), of_zeros);
-        cipher.wipe();
-        assert_eq!(tag(&cipher), of_zeros);
-    }
-
-    /// Seals with one implementation and opens with the other one, which refuses the same with one
-    /// bit changed. Returns the encrypted text and its tag.
-    fn cross<S: Aead, O: Aead>(
-        key: &[u8; 32],
-        nonce: [u8; 12],
-        associated: &[u8],
-        text: &[u8],
-        bit: usize,
-    ) -> (Vec<u8>, [u8; TAG_BYTES]) {
-        let (sealer, opener) = (S::new(key), O::new(key));
-        let mut bytes = text.to_vec();
-        let tag = sealer.seal(nonce, associated, &mut bytes);
-        let sealed = bytes.clone();
-        assert!(opener.open(nonce, associated, &mut bytes, &tag));
-        assert_eq!(bytes, text);
-
-        let mut changed = [associated, &sealed, &tag].concat();
-        let bit = bit % (changed.len() * 8);
-        changed[bit / 8] ^= 1 << (bit % 8);
-        let (associated, rest) = changed.split_at_mut(associated.len());
-        let (text, changed_tag) = rest.split_last_chunk_mut::<TAG_BYTES>().unwrap();
-        assert!(
-            !opener.open(nonce, associated, text, changed_tag),
-            "bit {bit} was changed"
-        );
-        (sealed, tag)
-    }
-
-    proptest! {
-        #[test]
-        fn both_ciphers_write_the_same_bytes_and_open_them(
-            key: [u8; 32],
-            nonce: [u8; 12],
-            associated in proptest::collection::vec(any::<u8>(), 0..80),
-            // The assembler has code of its own for single blocks, for groups of them, and for the
-            // rest.
-            length in prop_oneof![0..300_usize, 1_300..1_500_usize, 0..9_000_usize],
-            first: u8,
-            bit: usize,
-        ) {
-            let text: Vec<u8> = (0..length).map(|at| (at % 251) as u8 ^ first).collect();
-            let native = cross::<Aes256Gcm, portable::Aes256Gcm>(&key, nonce, &associated, &text, bit);
-            let portable = cross::<portable::Aes256Gcm, Aes256Gcm>(&key, nonce, &associated, &text, bit);
-            prop_assert!(native == portable, "{length} bytes");
-        }
     }
 }

@@ -4,8 +4,8 @@
 //! cargo test --release -p protocol --lib -- --ignored --nocapture sealing_speed
 //! ```
 //!
-//! The first lines are the ciphers alone. The others are whole datagrams as the links seal and open
-//! them: copy, header, replay window, and the cipher of this build. The difference is the work
+//! The first line is the cipher alone. The others are whole datagrams as the links seal and open
+//! them: copy, header, replay window, and the cipher. The difference is the work
 //! around the cipher.
 
 #![expect(clippy::disallowed_types, reason = "a benchmark reads the clock")]
@@ -17,13 +17,10 @@ use std::{
 
 use zeroize::Zeroizing;
 
-#[cfg(feature = "native-cipher")]
-use crate::crypto::aes_gcm::native;
 use crate::{
     crypto::{
         Class, ClusterKey, ClusterSecret, OVERHEAD_BYTES, Opener, Protection, Salt, SealBuffer,
-        Sealed, Sealer, TAG_BYTES,
-        aes_gcm::{Aead, portable},
+        Sealed, Sealer, TAG_BYTES, aes_gcm::Aes256Gcm,
     },
     identity::{BootId, Member, NodeId},
 };
@@ -38,12 +35,7 @@ fn sealing_speed() {
     let key = ClusterKey(Zeroizing::new(vec![1; 32]));
     for bytes in [64, 1_400] {
         println!("frames of {bytes} bytes:");
-        #[cfg(feature = "native-cipher")]
-        measure("native cipher", &mut Bare::<native::Aes256Gcm>::new(bytes));
-        measure(
-            "portable cipher",
-            &mut Bare::<portable::Aes256Gcm>::new(bytes),
-        );
+        measure("cipher", &mut Bare::new(bytes));
         measure(
             "datagrams, AES-256-GCM",
             &mut Whole::new(&Protection::Aes256Gcm(key.clone()), bytes),
@@ -82,24 +74,24 @@ trait Work {
 }
 
 /// The cipher alone.
-struct Bare<A> {
-    cipher: A,
+struct Bare {
+    cipher: Aes256Gcm,
     frames: Vec<(Vec<u8>, [u8; TAG_BYTES])>,
 }
 
-impl<A: Aead> Bare<A> {
+impl Bare {
     /// As long as the associated data of a datagram.
     const ASSOCIATED: [u8; 40] = [3; 40];
 
     fn new(bytes: usize) -> Self {
         Self {
-            cipher: A::new(&[1; 32]),
+            cipher: Aes256Gcm::new(&[1; 32]),
             frames: vec![(vec![2; bytes], [0; TAG_BYTES]); FRAMES],
         }
     }
 }
 
-impl<A: Aead> Work for Bare<A> {
+impl Work for Bare {
     fn seal(&mut self) {
         for (text, tag) in &mut self.frames {
             *tag = self.cipher.seal([4; 12], &Self::ASSOCIATED, text);

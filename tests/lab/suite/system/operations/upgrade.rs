@@ -2,7 +2,7 @@
 //! command.
 //!
 //! `OTHER_DAEMON` names the daemon with which the ring starts. `tests/run upgrade` builds that of
-//! the last release, and `tests/run aes-gcm` one with the other cipher implementation.
+//! the last release.
 
 use std::{env, fs, path::PathBuf, process::Stdio};
 
