@@ -172,17 +172,6 @@ causes! {
 }
 
 causes! {
-    /// Why a ring has stopped waiting for a member whose pause was announced.
-    enum WaitEnd {
-        Returned "returned" => "it is back"
-        Revoked "revoked" => "the announcement was revoked"
-        TimeOver "time_over" => "the announced time expired"
-        Needed "needed" => "votes changed, and there is no majority without it"
-        RingEnded "ring_ended" => "the ring broke first"
-    }
-}
-
-causes! {
     /// Why a quorum device does not vote for this node.
     enum DeviceLoss {
         Stopped "stopped" => "corosync-qdevice was stopped on this node"

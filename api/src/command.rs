@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 /// client disconnects.
 ///
 /// After an [`Error`](super::Error), nothing has changed, unless its kind is
-/// [`OutcomeUnknown`](super::ErrorKind::OutcomeUnknown). The exceptions are `Restart` and
-/// `ExpectPause`: after [`Failed`](super::ErrorKind::Failed) or [`Busy`](super::ErrorKind::Busy),
-/// the ring may still deliver them. And the file that a refused `Reload` has read can cost quorum.
+/// [`OutcomeUnknown`](super::ErrorKind::OutcomeUnknown). The exception is `Restart`:
+/// after [`Failed`](super::ErrorKind::Failed) or [`Busy`](super::ErrorKind::Busy),
+/// the ring may still deliver it. And the file that a refused `Reload` has read can cost quorum.
 ///
 /// A command needs the right [`Manage`](super::Right::Manage), unless it is only for root. After a
 /// success, [`NodeState`](super::NodeState) shows what is not in effect yet: `removal_waits_for`,
@@ -56,14 +56,6 @@ pub enum Command {
     /// This node has agreed to restart, but its agent has given up, so another member may restart.
     /// It succeeds at once. Only for root.
     CancelRestart,
-    /// The others will wait for a member that is about to be paused. It succeeds when all members
-    /// know. They deliver no messages while they wait.
-    ExpectPause {
-        /// The member.
-        node: u32,
-        /// How long they wait, up to [`PAUSE_SECONDS_MAX`]. 0 cancels an announcement.
-        seconds: u32,
-    },
     /// The members end flap damping for a node. It succeeds at once, and is lost if the membership
     /// changes meanwhile.
     Admit {
@@ -117,6 +109,3 @@ pub fn list_rejections(rejections: &BTreeMap<u32, Vec<String>>) -> String {
     });
     lines.collect()
 }
-
-/// The longest pause that [`Command::ExpectPause`] can announce.
-pub const PAUSE_SECONDS_MAX: u32 = 600;

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     cause::{
         ArbiterLoss, DeviceLoss, PeerLoss, PreviousRun, QuorumReason, RejectCause, RingEnd,
-        SocketFault, StopCause, WaitEnd, Workaround,
+        SocketFault, StopCause, Workaround,
     },
     holder::{ClaimEnd, ClaimHolder},
     host::HungClient,
@@ -253,21 +253,6 @@ events! {
         #[serde(rename = "lasted_ms", with = "as_milliseconds")]
         late: Duration,
     },
-    /// A member's pause was announced, and the other members will wait for it.
-    PauseExpected "pause_expected" {
-        /// The member.
-        target: u32,
-        /// How long they wait at most.
-        #[serde(rename = "limit_ms", with = "as_milliseconds")]
-        lasts: Duration,
-    },
-    /// The ring has stopped waiting for that member.
-    PauseOver "pause_over" {
-        /// The member.
-        target: u32,
-        /// The reason.
-        cause: WaitEnd,
-    },
     /// The daemon is repeatedly scheduled late.
     Slow "slow" {
         /// The delays as a share of the last few seconds, in per cent.
@@ -480,8 +465,6 @@ impl NodeEvent {
             | Self::AddressTaken { peer } => vec![*peer],
             Self::Admitted { target, .. }
             | Self::RejoinRefused { target }
-            | Self::PauseExpected { target, .. }
-            | Self::PauseOver { target, .. }
             | Self::DuplicateNode { target, .. } => vec![*target],
             Self::Damped { target, by, .. } if by.is_none() => vec![*target],
             Self::Ring { lost: nodes, .. }
@@ -541,7 +524,6 @@ impl NodeEvent {
             Self::VotesWait { awaits_join, .. } => !awaits_join,
             Self::PathMtu { mtu, before, .. } => mtu < before,
             Self::Network(local) => local.fault.is_some(),
-            Self::PauseOver { cause, .. } => *cause == WaitEnd::RingEnded,
             Self::ClaimEnded { cause, .. } => !cause.is_voluntary(),
             Self::QuorumMissing(_)
             | Self::ClaimGranted { .. }
@@ -553,7 +535,6 @@ impl NodeEvent {
             | Self::LossesOver { .. }
             | Self::PeerGood { .. }
             | Self::Admitted { .. }
-            | Self::PauseExpected { .. }
             | Self::DeviceVotes
             | Self::ArbiterAnswers { .. }
             | Self::Reloaded { .. }
@@ -577,7 +558,6 @@ impl NodeEvent {
             Self::NoSocket { cause, .. } => cause.name(),
             Self::Network(local) => local.fault.as_ref()?.kind().name(),
             Self::SelectiveLoss { way, .. } => way.name(),
-            Self::PauseOver { cause, .. } => cause.name(),
             Self::DeviceLost { cause } => cause.name(),
             Self::ArbiterLost { cause, .. } => cause.name(),
             Self::Rejected { cause, .. } => cause.name(),
@@ -586,7 +566,6 @@ impl NodeEvent {
             Self::VotesWait { .. } | Self::ReloadRefused { .. } => "configuration",
             Self::PeerPoor { .. } => "poor_link",
             Self::Damped { .. } => "flapping",
-            Self::PauseExpected { .. } => "announced",
             Self::Slow { .. } => "slow_machine",
             Self::ClientCutOff { .. } | Self::ClientHung(_) => "program",
             Self::ClockSet { .. } => "clock",

@@ -156,14 +156,6 @@ fn sentence(event: &NodeEvent) -> String {
             "corosync main process was not scheduled for {} ms",
             late.as_millis()
         ),
-        PauseExpected { target, lasts } => format!(
-            "pause of node {target} announced: the ring waits for it for up to {} s",
-            lasts.as_secs()
-        ),
-        PauseOver { target, cause } => format!(
-            "the ring stopped waiting for node {target}: {}",
-            cause.clause()
-        ),
         Slow { percent } => {
             format!("corosync was scheduled late for {percent} % of the last few seconds")
         }

@@ -207,9 +207,6 @@ remedies! {
     /// An arbiter is listed, but its machine does not have its key.
     ReplaceArbiter "replace_arbiter" { address: String } =>
         "if the machine or the invitation was lost, repeat the command with `--replace {address}`"
-    /// An announced pause holds up a restart.
-    CancelPause "cancel_pause" { node: u32 } =>
-        "if it will not pause, run `corosyncctl pause-expected --node {node} --for 0s`"
     /// The DLM runs on a node whose daemon should stop.
     StopDlm "stop_dlm" =>
         "unless pacemaker manages the DLM, stop the users of any lockspaces there (unmount GFS2, \

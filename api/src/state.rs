@@ -403,8 +403,6 @@ pub struct Node {
     pub is_poor: bool,
     /// Flap damping keeps it out of a ring.
     pub damped: Option<Damping>,
-    /// Its pause was announced, and the others wait for it for at most this much longer.
-    pub awaited_ms: Option<u64>,
     /// The links to it. Empty for the reporting node: see [`Host::sockets`].
     pub links: Vec<Link>,
 }
@@ -521,7 +519,7 @@ pub struct Dlm {
 pub struct Counters {
     /// How often the daemon was not scheduled for half of the token timeout or longer.
     pub pauses: u64,
-    /// The last such pause that was not announced.
+    /// The last such pause.
     pub last_pause: Option<Pause>,
     /// The sum of all scheduling delays, except those of a few milliseconds.
     pub late_ms: u64,

@@ -90,8 +90,6 @@ causes! {
     Restarted "restarted" => Exit
     /// A daemon was not scheduled.
     Paused "paused" => Pause
-    /// The ring waits for a node whose pause was announced.
-    Awaited "awaited" => Pause
     /// A daemon is often scheduled late.
     SlowMachine "slow_machine" => Degraded
     /// `peers` reject the packets of `nodes`.
@@ -265,7 +263,7 @@ impl Cause {
 
     /// Whether an administrator has asked for it.
     pub const fn is_planned(self) -> bool {
-        matches!(self, Self::Stopped | Self::Awaited)
+        matches!(self, Self::Stopped)
     }
 }
 

@@ -30,8 +30,6 @@ pub(crate) fn incidents(timeline: &Timeline<'_>, symptoms: &[Symptom<'_>]) -> Ve
     stalls::add(timeline, &groups, &mut incidents);
     recovery::add(timeline, &mut incidents);
     incidents.extend(split_brain::incidents(timeline));
-    // An announced pause that has cost nothing is no incident.
-    incidents.retain(|it| it.problem.cause != Cause::Awaited || !it.effects.is_empty());
     incidents
 }
 

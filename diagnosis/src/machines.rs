@@ -214,24 +214,10 @@ fn crash<'a>(
 
 /// The pauses that daemons have measured.
 fn pauses<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
-    let mut announced = timeline.spans(Kind::PauseExpected);
-    announced.retain(|span| span.about == span.row.node);
     let mut pauses = Vec::new();
     for row in timeline.rows().filter(|row| row.kind() == Kind::Paused) {
         let mut pause = Symptom::at(Cause::Paused, row).since(row.began());
         pause.measure = Some(Measure::time(row.at - pause.start));
-        let announcement = announced.iter().rfind(|span| {
-            span.about == row.node && span.row.at <= pause.start + SLACK && pause.end <= span.end
-        });
-        if let Some(span) = announcement
-            && let NodeEvent::PauseExpected { lasts, .. } = span.row.what
-        {
-            if row.at <= span.row.at + Delta::of(lasts) {
-                pause.cause = Cause::Awaited;
-            } else {
-                pause.detail = Detail::LongerThanAnnounced;
-            }
-        }
         pauses.push(pause);
     }
     pauses

@@ -40,7 +40,6 @@ pub(crate) enum Detail {
     Rejected(RejectCause),
     Device(DeviceLoss),
     Arbiter(Option<SocketAddr>, ArbiterLoss),
-    LongerThanAnnounced,
     /// The others have seen only silence, so the daemon may have hung before it ended.
     FellSilent,
 }

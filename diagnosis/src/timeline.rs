@@ -391,7 +391,6 @@ impl Span<'_> {
             Losses => is(LossesOver) || is(PeerDown),
             PeerPoor => is(PeerGood) || is(PeerDown),
             PathMtu => is(PathMtu),
-            PauseExpected => is(PauseOver),
             QuorumLost => is(QuorumGained),
             QuorumGained | QuorumKept => later.what.quorum().is_some(),
             DeviceLost => is(DeviceVotes),

@@ -238,9 +238,6 @@ mutants! {
     UnlistedHolderForgotten,
     /// A member with a lease does not list a lost node whose lease it believes to be over.
     LostHolderUnlisted,
-    /// The members wait for one whose pause was announced, and keep quorum, although they have no
-    /// majority without it.
-    NeededMemberAwaited,
     /// A majority of nodes without stored votes starts a new cluster.
     MajorityBootstraps,
     /// Nodes that have just started need no quorum by their file.

@@ -54,7 +54,7 @@ pub use self::{
     flow::pacing::BATCH_INTERVAL,
     membership::damping::DampedNode,
     output::{Configuration, Delivery, Guarantee, Output},
-    roll_call::{AwaitedPause, RollCallPromise},
+    roll_call::RollCallPromise,
     settings::{Boot, RingSettings},
     stats::{FrameCounts, RingStats},
     timers::Timer,
@@ -65,7 +65,7 @@ use crate::{
     identity::{Member, NodeId},
     links::{Destination, Quality, Routing, Stall, TokenVisit},
     mutant,
-    ring_id::{RingId, RingSeq},
+    ring_id::RingSeq,
     time::Instant,
     wire::{Frame, FrameError, Join, Leave, Stake, Terms, Token, TokenAck},
 };
@@ -291,20 +291,9 @@ impl Ring {
     /// Handles a pause of this node that was longer than the token timeout. Meanwhile the other
     /// members have lost the token and continued without this node. So it leaves the old ring, and
     /// ignores a token of that ring that still waits in the socket.
-    ///
-    /// If the pause was announced, the others have probably waited. Then it continues in the ring.
     pub fn handle_pause(&mut self, now: Instant) {
         self.common.now = now;
         let with_others = self.common.installed.members.len() > 1;
-        let me = self.common.me.node;
-        if self
-            .awaited()
-            .is_some_and(|pause| pause.node == me && now < pause.until)
-        {
-            let until = now + self.common.token_timeout();
-            self.common.timers.arm(Timer::TokenLoss, until);
-            return;
-        }
         let step = match &self.state {
             State::Operational(_) if !with_others => Step::Stay,
             State::Listen | State::Left => Step::Stay,
@@ -314,34 +303,9 @@ impl Ring {
         self.pump();
     }
 
-    /// Announces that a member of this ring will be paused. The others wait for it for `lasts`, and
-    /// keep the ring meanwhile; with zero, they no longer do. All members call this at the same
-    /// position in the total order.
-    ///
-    /// The ring cannot know whether this is safe: without the member, the others must have quorum.
-    pub fn expect_pause(&mut self, now: Instant, ring: RingId, member: Member, lasts: Duration) {
-        self.common.now = now;
-        let installed = &self.common.installed;
-        let concerns_it =
-            installed.ring == ring && installed.members.len() > 1 && installed.has_member(member);
-        if concerns_it && self.is_operational() {
-            self.roll_call
-                .expect_pause(&mut self.common, member.node, now + lasts);
-        }
-    }
-
-    /// The member whose pause was announced, and until when the others wait for it at most. It may
-    /// be this node.
-    pub fn awaited(&self) -> Option<AwaitedPause> {
-        self.roll_call.awaited()
-    }
-
     /// Whether the members wait for a queue of the ring's own frames that is ahead of the token.
     pub fn awaits_queue(&self) -> bool {
-        self.roll_call
-            .drain
-            .as_ref()
-            .is_some_and(|drain| drain.is_awaited(self.common.now))
+        self.roll_call.awaits_queue(self.common.now)
     }
 
     /// The reachable nodes that flap damping keeps out of this node's ring, ascending; or this
@@ -603,13 +567,12 @@ impl Ring {
             return None;
         };
         let installed = &self.common.installed;
-        let behind_queue = self.awaits_queue().then_some(self.common.me.node);
         (installed.members.len() > 1).then(|| TokenVisit {
             ring: installed.ring,
             members: &installed.members,
             at: self.common.visits.last,
             hold: operational.hold(&self.common),
-            awaited: behind_queue.or(self.awaited().map(|pause| pause.node)),
+            awaits_queue: self.awaits_queue(),
             repeated_at: self.common.repeated_at,
             is_saturated: operational.is_saturated,
         })
@@ -886,7 +849,6 @@ impl Ring {
                     members = common.installed.members.len(), ?cause, "entering GATHER");
                 self.pending = None;
                 self.roll_call.drain = None;
-                self.roll_call.end_wait(common);
                 // The outputs stay, so that all frames of the last visit leave before the first
                 // join.
                 if mutant!(VisitCutShort) {

@@ -1,10 +1,8 @@
 //! Commands to all daemons, from the admin API and from libcfg. Each is an ordered message.
 //!
-//! Members restart one at a time ([`restart`]), and wait for a member whose pause was announced
-//! ([`announced_pause`]). Reloads are in [`crate::change`]. A command does not depend on its
-//! client: each gets exactly one outcome, unless the node stops.
+//! Members restart one at a time ([`restart`]). Reloads are in [`crate::change`]. A command does not
+//! depend on its client: each gets exactly one outcome, unless the node stops.
 
-mod announced_pause;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
 mod message;
@@ -13,20 +11,18 @@ mod restart;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use std::time::Duration;
-
-use api::{Command, Error, ErrorKind, Invitation, NodeEvent, PAUSE_SECONDS_MAX};
+use api::{Command, Error, ErrorKind, Invitation, NodeEvent};
 use ipc::message::{ClientId, CsError, Reply, cfg};
 use protocol::{Instant, Member, NodeId, links::LinkSettings};
 use tracing::{info, warn};
 
 pub use self::restart::Supervisor;
-use self::{announced_pause::PauseAnnouncements, message::AdminMessage, restart::Restarts};
+use self::{message::AdminMessage, restart::Restarts};
 use crate::node::{
     codec,
     dependents::Dependents,
     effect::{CommandId, Effect},
-    outbox::{Action, ExpectedPause, Outbox, RingNeed},
+    outbox::{Action, Outbox, RingNeed},
     sync::{Completion, Effectiveness},
     time_limits::stall_max,
 };
@@ -38,7 +34,6 @@ pub(crate) struct Admin {
     /// The other nodes of the node list.
     peers: Vec<NodeId>,
     restarts: Restarts,
-    pauses: PauseAnnouncements,
     /// The configuration whose sync completed last.
     ring: Option<Completion>,
 }
@@ -49,8 +44,6 @@ pub(crate) struct CommandFacts<'a> {
     pub(crate) dependents: &'a Dependents,
     /// Whether the other members keep quorum without this one.
     pub(crate) keeps_quorum_without: &'a dyn Fn(NodeId) -> bool,
-    /// Whether, in addition, nobody else can have quorum while they wait for it.
-    pub(crate) can_wait_for: &'a dyn Fn(NodeId) -> bool,
 }
 
 /// Which part of the ring's queue a command needs.
@@ -67,7 +60,6 @@ impl Admin {
             node: links.node,
             peers: links.peers.iter().map(|peer| peer.node).collect(),
             restarts: Restarts::new(stall_max(links)),
-            pauses: PauseAnnouncements::default(),
             ring: None,
         }
     }
@@ -81,7 +73,6 @@ impl Admin {
     pub(crate) fn activate(&mut self, completion: &Completion, out: &mut Outbox) {
         self.ring = Some(completion.clone());
         self.restarts.on_ring(&completion.members, out);
-        self.pauses.on_ring(out);
     }
 
     /// Replaces the list of nodes and the timeouts after a reload.
@@ -92,12 +83,10 @@ impl Admin {
 
     pub(crate) fn handle_timeout(&mut self, now: Instant, out: &mut Outbox) {
         self.restarts.handle_timeout(now, out);
-        self.pauses.handle_timeout(now, out);
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        let timeouts = [self.restarts.poll_timeout(), self.pauses.poll_timeout()];
-        timeouts.into_iter().flatten().min()
+        self.restarts.poll_timeout()
     }
 }
 
@@ -141,10 +130,6 @@ impl Admin {
                 self.restarts.ask(now, id, target, out)?;
             }
             Command::CancelRestart => Restarts::cancel(id, out),
-            Command::ExpectPause { node, seconds } => {
-                let target = member(node)?;
-                self.pauses.ask(now, id, target, seconds, out)?;
-            }
             Command::Admit { node } => {
                 let listed = self
                     .peers
@@ -205,7 +190,7 @@ impl Admin {
                 return self.on_kill(sender, target, reason, out);
             }
             // Not all members may have the message, so they could let another node restart, too.
-            AdminMessage::Restart(target) | AdminMessage::ExpectPause { target, .. }
+            AdminMessage::Restart(target)
                 if facts.effectiveness == Effectiveness::Uncertain || !self.has_member(target) => {}
             AdminMessage::Restart(target) => {
                 info!(node = %target.node, by = %sender, "restart of a node requested");
@@ -214,16 +199,6 @@ impl Admin {
                     .on_request(now, target, me, facts.dependents, is_needed, out);
             }
             AdminMessage::RestartAnswer(answer) => self.restarts.on_answer(sender, answer, me, out),
-            AdminMessage::ExpectPause { target, seconds } => {
-                let pause = ExpectedPause {
-                    ring: self.ring.as_ref().expect("the target is a member").ring,
-                    by: sender,
-                    member: target,
-                    lasts: Duration::from_secs(seconds.min(PAUSE_SECONDS_MAX).into()),
-                };
-                let can_wait = (facts.can_wait_for)(target.node);
-                self.pauses.on_announcement(pause, can_wait, me, out);
-            }
             AdminMessage::Admit(node) => {
                 out.push(Action::Admit(node));
                 out.event(NodeEvent::Admitted {
@@ -233,11 +208,6 @@ impl Admin {
             }
         }
         true
-    }
-
-    /// Ends the wait for a paused member.
-    pub(crate) fn end_pause(&mut self) {
-        self.pauses.on_over();
     }
 
     fn on_kill(&self, by: NodeId, target: Member, reason: String, out: &mut Outbox) -> bool {

@@ -19,7 +19,6 @@ mod init;
 mod key;
 mod lock;
 mod node;
-mod pause_expected;
 mod quorum;
 mod restart;
 mod status;
@@ -47,7 +46,6 @@ use self::{
     key::Key,
     lock::{GuardedJob, Lock},
     node::Node,
-    pause_expected::PauseExpected,
     restart::Restart,
     takeover::Takeover,
     top::Top,
@@ -101,10 +99,6 @@ enum Command {
     Reload,
     /// Restart the daemons one at a time, for a rolling upgrade.
     Restart(Restart),
-    /// Announce a node pause, such as a live migration.
-    ///
-    /// The other nodes wait for it, so that it does not cause a failover.
-    PauseExpected(PauseExpected),
     /// Run a command on one node at a time.
     ///
     /// Waits for a cluster-wide lock, without limit unless --timeout is given. The command gets a
@@ -256,7 +250,6 @@ fn run(options: &Options) -> Result<Exit, Failure> {
         Command::Top(top) => top::run(top, daemon, options.json),
         Command::Reload => command::reload(daemon, options.json),
         Command::Restart(restart) => restart::run(restart, daemon, options.json),
-        Command::PauseExpected(pause) => pause_expected::run(pause, daemon, options.json),
         Command::Lock(lock) => lock::run(lock, ClaimKind::Lock, daemon),
         Command::Elect(lock) => lock::run(lock, ClaimKind::Election, daemon),
         Command::Register(job) => lock::register(job, daemon),

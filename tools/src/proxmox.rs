@@ -8,16 +8,12 @@ mod ha_manager;
 pub(crate) mod pmxcfs;
 pub(crate) mod ssh;
 
-use std::{path::Path, time::Duration};
+use std::path::Path;
 
 use diagnosis::{ClusterFile, Proxmox};
 
 pub(crate) use self::ha_manager::HaManager;
 use crate::local_daemon::Daemon;
-
-/// Proxmox resets a node that has not renewed its lock for 60 s. It tries every 10 s, and that
-/// needs the ring.
-const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Whether this machine runs Proxmox VE. That is also true while pmxcfs is stopped or hung.
 pub(crate) fn is_installed() -> bool {
@@ -45,18 +41,6 @@ pub(crate) fn facts(daemon: &Daemon) -> Proxmox {
         facts.cluster_file = Some(file);
     }
     facts
-}
-
-/// Why the ring must not wait so long for a paused node.
-pub(crate) fn objection_to_pause(daemon: &Daemon, pause: Duration) -> Option<String> {
-    (uses(daemon) && pause > PAUSE_MAX).then(|| {
-        format!(
-            "no node can renew its HA lock during a pause of {} s, and Proxmox resets a node \
-             after 60 s without that: announce at most {} s",
-            pause.as_secs(),
-            PAUSE_MAX.as_secs()
-        )
-    })
 }
 
 /// Why the tools do not add, remove or rename a node. pvecm also takes care of its certificate,

@@ -3,15 +3,13 @@
 //!
 //! These checks read this machine's settings. Both programs need the same ones on all nodes.
 
-use std::time::Duration;
-
 use api::Remedy;
 use config::sbd::Sbd;
 use corosync_client::{CsError, Error, cmap::Value};
 use diagnosis::Hazard;
 use jiff::SignedDuration;
 
-use crate::{local_daemon::Daemon, pacemaker::Cib, program, proxmox};
+use crate::{local_daemon::Daemon, pacemaker::Cib, program};
 
 /// The sbd that watches this daemon, if it has no disk.
 pub(crate) fn diskless_sbd(daemon: &Daemon) -> Option<Sbd> {
@@ -66,19 +64,6 @@ pub(crate) fn objection_to_leaving(daemon: &Daemon) -> Option<String> {
 
 pub(crate) const TWO_NODE_RESETS: &str = "with quorum.two_node, diskless sbd resets a node soon \
     after the other one has gone";
-
-/// Why the ring must not wait so long for a paused node.
-pub(crate) fn objection_to_pause(daemon: &Daemon, pause: Duration) -> Option<String> {
-    // The node would also keep its membership for all that time if it were cut off, so sbd would
-    // not reset it when the others give up on it.
-    if diskless_sbd(daemon).is_some() {
-        return Some(format!(
-            "diskless sbd needs a silent node to reset itself in time, also during a pause of {} s",
-            pause.as_secs()
-        ));
-    }
-    proxmox::objection_to_pause(daemon, pause)
-}
 
 /// Pacemaker accepts any value from sbd's own timeout on. corosync's slow failure detection often
 /// hides that this is too short.
@@ -150,6 +135,8 @@ fn parse_time(text: &str) -> Option<SignedDuration> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]

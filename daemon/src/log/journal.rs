@@ -105,8 +105,6 @@ pub(crate) const fn message_id(kind: EventKind) -> &'static str {
         EventKind::Admitted => "92f8a4176cd04be3b5092e7ac61f84d5",
         EventKind::RejoinRefused => "c41e7b0a93d6485fa2b85d17e06c39f4",
         EventKind::Paused => "7ab40720fca14942b494d7ebbaa63227",
-        EventKind::PauseExpected => "e223a486ff664f79b5d706160b5799fa",
-        EventKind::PauseOver => "be7c9b91e38e4869898883c412629490",
         EventKind::Slow => "8184ab0fb5364c6b822dee8119f526dd",
         EventKind::SlowToken => "d4367bc4617f4b448f0906a69d917898",
         EventKind::ArbiterLost => "6b0d52c7e3a94f1d8a27c94e05b6f318",

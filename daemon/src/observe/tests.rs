@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use api::{DeviceLoss, PeerLink, PreviousRun, WaitEnd};
+use api::{DeviceLoss, PeerLink, PreviousRun};
 
 use super::*;
 
@@ -135,14 +135,6 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
         },
         NodeEvent::RejoinRefused { target: node },
         NodeEvent::Paused { late: time },
-        NodeEvent::PauseExpected {
-            target: node,
-            lasts: time,
-        },
-        NodeEvent::PauseOver {
-            target: node,
-            cause: WaitEnd::Returned,
-        },
         NodeEvent::Slow { percent: 40 },
         NodeEvent::SlowToken {
             rotation: time,

@@ -90,16 +90,9 @@ fn outsiders(timeline: &Timeline<'_>, known: &[&Problem], found: &mut Found) {
 fn waits(timeline: &Timeline<'_>, found: &mut Found) {
     let local = timeline.local;
     let missing = &timeline.facts.members.missing;
-    let awaited = local.nodes.iter().find(|(_, it)| it.awaited_ms.is_some());
-    let problem = match (&local.ring.waits_for, awaited) {
-        (None, _) if missing.is_empty() => return,
-        (None | Some(Wait::Token { .. }), Some((&id, node))) => {
-            let rest = Delta::millis(node.awaited_ms.unwrap_or_default());
-            let text =
-                format!("paused as announced: messages and reports are delayed for up to {rest}");
-            found.add(Note, Cause::Awaited, [id], text)
-        }
-        (None, _) => {
+    let problem = match &local.ring.waits_for {
+        None if missing.is_empty() => return,
+        None => {
             let text =
                 "no report has arrived in time, so files, clocks and disks were not checked there";
             let check = "see `corosyncctl doctor` and `journalctl -u corosync -n 30`";
@@ -108,7 +101,7 @@ fn waits(timeline: &Timeline<'_>, found: &mut Found) {
             return;
         }
         // While the ring waits, no member can answer, so that proves nothing about any of them.
-        (Some(Wait::Token { nodes }), _) => {
+        Some(Wait::Token { nodes }) => {
             let timeout = timeline.timeout;
             let is_long = |ago| ago > (timeout / 2).min(RECONNECT);
             let mut silent = nodes.clone();
@@ -120,13 +113,13 @@ fn waits(timeline: &Timeline<'_>, found: &mut Found) {
             };
             found.add(Warning, Cause::RingWaits, silent, text)
         }
-        (Some(Wait::Leases { nodes, wait_ms }), _) => {
+        Some(Wait::Leases { nodes, wait_ms }) => {
             let nodes = timeline.names.list(nodes);
             let rest = Delta::millis(*wait_ms);
             let text = format!("quorum waits {rest} more, until the lease of {nodes} has expired");
             found.add(Warning, Cause::RingWaits, [], text)
         }
-        (Some(wait), _) => found.add(Warning, Cause::RingWaits, [], wait.to_string()),
+        Some(wait) => found.add(Warning, Cause::RingWaits, [], wait.to_string()),
     };
     problem.check(AGAIN);
 }

@@ -52,7 +52,7 @@ pub(super) fn describe(timeline: &Timeline<'_>, group: &Group<'_>, problem: &mut
             );
             problem.check("see `uptime -s`, `journalctl -u corosync` and `journalctl -b -1 -e`");
         }
-        (Cause::Paused | Cause::Awaited, _) => paused(timeline, group, problem),
+        (Cause::Paused, _) => paused(timeline, group, problem),
         _ => as_reported(timeline, group, problem),
     }
 }
@@ -231,19 +231,12 @@ fn paused(timeline: &Timeline<'_>, group: &Group<'_>, problem: &mut Problem) {
     let pauses = || group.symptoms.iter().copied();
     let longest = pauses().map(length).max().unwrap_or_default();
     let mut who = timeline.names.list(&group.nodes);
-    if group.cause() == Cause::Awaited {
-        problem.text = format!("{who} was paused for {longest}, as announced");
-        return;
-    }
     let check = if group.nodes.len() > 1 {
         if group.nodes.len() == timeline.local.nodes.len() {
             who = "all nodes".to_owned();
         }
         problem.text = format!("{who} were paused at the same moment, for up to {longest}");
         "look at what they share: their host, its storage, or a backup job"
-    } else if group.detail() == Detail::LongerThanAnnounced {
-        problem.text = format!("{who} was paused for {longest}, longer than announced");
-        "check what has delayed it"
     } else {
         let up_to = if pauses().count() > 1 { "up to " } else { "" };
         problem.text = format!("corosync on {who} was not scheduled for {up_to}{longest}");

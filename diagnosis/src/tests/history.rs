@@ -270,36 +270,6 @@ fn pauses_of_all_nodes_at_once_point_at_their_host_and_the_timeout_fits_those_th
 }
 
 #[test]
-fn an_announced_pause_is_no_fault_unless_it_lasts_longer() {
-    let paused = |lasts| {
-        let mut cluster = Cluster::new(3);
-        cluster.add(
-            3,
-            5.0,
-            NodeEvent::PauseExpected {
-                target: 3,
-                lasts: Duration::from_secs(30),
-            },
-        );
-        cluster.pause(3, 6.0, lasts);
-        cluster.add(
-            3,
-            6.0 + lasts,
-            event(Kind::PauseOver, json!({ "target": 3 })),
-        );
-        cluster
-    };
-    assert_eq!(
-        (paused(20.0).incidents(), paused(20.0).findings()),
-        (vec![], vec![])
-    );
-    assert_eq!(
-        paused(40.0).story(),
-        ["node 3 was paused for 40 s, longer than announced"]
-    );
-}
-
-#[test]
 fn a_loss_of_power_of_all_is_one_outage_with_its_length_although_a_clock_jumps() {
     let mut cluster = Cluster::new(3);
     cluster.on(1).host.time_ms += HOUR_MS;

@@ -535,10 +535,6 @@ fn members_that_cannot_answer_while_the_ring_waits_are_not_blamed() {
         [(Cause::RingWaits, Warning, vec![3])]
     );
     assert_eq!(
-        waiting(token(), |node| node.awaited_ms = Some(30_000)),
-        [(Cause::Awaited, Note, vec![3])]
-    );
-    assert_eq!(
         waiting(
             Some(Wait::Leases {
                 nodes: vec![3],

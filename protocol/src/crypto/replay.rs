@@ -44,10 +44,9 @@ pub enum ReplayError {
 impl ReplayWindow {
     /// Length of the window in packet numbers.
     pub const WINDOW: u64 = 65_536;
-    /// Maximum distance of a new number above the highest one received. A node that the others wait
-    /// for during an announced pause may miss all datagrams of that time: at 100,000 a second, this
-    /// is eleven minutes. One generation of keys has as many numbers, so a forged number needs no
-    /// later key than the next one.
+    /// Maximum distance of a new number above the highest one received. A node that is paused may
+    /// miss all datagrams of that time: at 100,000 a second, this is eleven minutes. One generation
+    /// of keys has as many numbers, so a forged number needs no later key than the next one.
     pub const AHEAD_MAX: u64 = 1 << 26;
 
     /// One word more than the window needs, because its two ends may share a word.

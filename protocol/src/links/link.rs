@@ -69,7 +69,7 @@ pub(super) struct Remote {
     pub(super) vouched: Instant,
     /// The token circulates, and the peer belongs to its ring.
     pub(super) is_suppressed: bool,
-    /// The peer may be silent, because its pause was announced, or that of this node.
+    /// The peer may be silent, because the ring waits for a queue of its own frames.
     pub(super) is_awaited: bool,
 }
 

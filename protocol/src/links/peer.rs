@@ -41,7 +41,7 @@ pub(super) struct Peer {
 enum RingRole {
     Outside,
     Member,
-    /// A member that may be silent, because its pause was announced, or that of this node.
+    /// A member that may be silent, because the ring waits for a queue of its own frames.
     Awaited,
 }
 
@@ -709,7 +709,7 @@ impl Peer {
         }
     }
 
-    /// The ring or its awaited member changes. `local.rotation` still describes the former one.
+    /// The ring changes, or begins or ends a wait for a queue. `local.rotation` is not updated yet.
     pub(super) fn on_ring(&mut self, local: &Endpoint, visit: Option<&TokenVisit<'_>>) {
         let member = self.session.member();
         let in_ring = match visit {
@@ -721,12 +721,12 @@ impl Peer {
             Some(visit) => member.is_some_and(|peer| visit.members.contains(&peer)),
         };
         let was_awaited = self.role == RingRole::Awaited;
-        self.role = match visit.and_then(|visit| visit.awaited) {
+        self.role = match visit {
             _ if !in_ring => RingRole::Outside,
-            Some(node) if node == self.node || node == local.me.node => RingRole::Awaited,
+            Some(visit) if visit.awaits_queue => RingRole::Awaited,
             _ => RingRole::Member,
         };
-        // The announced pause is over. Without this, the pings that went unanswered during it would
+        // The wait is over. Without this, the pings that went unanswered during it would
         // take the links down at once.
         if was_awaited && self.role != RingRole::Awaited {
             for link in &mut self.links {

@@ -34,10 +34,9 @@ pub struct TokenVisit<'a> {
     /// How long the token may have been held since, or may still be held, at this node or at
     /// another one.
     pub hold: Duration,
-    /// The member whose pause was announced, if there is one. Its silence ends no session. If it is
-    /// this node, the silence of the others ends none: after the pause, the network may be late. It
-    /// is also this node while the ring waits for a queue.
-    pub awaited: Option<NodeId>,
+    /// The token is behind a queue of the ring's own frames. Pings are, too, so the silence of a
+    /// member ends no session.
+    pub awaits_queue: bool,
     /// The last time at which this node retransmitted a frame twice in a row. A path may carry less
     /// than before.
     pub repeated_at: Instant,
@@ -50,8 +49,8 @@ pub struct TokenVisit<'a> {
 pub(super) struct Rotation {
     /// The installed ring.
     ring: Option<RingId>,
-    /// See [`TokenVisit::awaited`].
-    awaited: Option<NodeId>,
+    /// See [`TokenVisit::awaits_queue`].
+    awaits_queue: bool,
     /// The member that gets the token from this node.
     successor: Option<NodeId>,
     /// The member from which this node gets it.
@@ -78,10 +77,10 @@ pub(crate) const OVERDUE_MIN: Duration = Duration::from_millis(250);
 const OVERDUE_MAX: Duration = Duration::from_millis(400);
 
 impl Rotation {
-    /// Whether a visit has another ring or another awaited member than the last one.
+    /// Whether a visit differs from the last one in its ring, or in the wait for a queue.
     pub(super) fn differs(&self, visit: Option<&TokenVisit<'_>>) -> bool {
         self.ring != visit.map(|visit| visit.ring)
-            || self.awaited != visit.and_then(|visit| visit.awaited)
+            || self.awaits_queue != visit.is_some_and(|visit| visit.awaits_queue)
     }
 
     pub(super) fn is_of(&self, ring: RingId) -> bool {
@@ -98,7 +97,7 @@ impl Rotation {
     ) -> bool {
         if self.differs(visit) {
             self.ring = visit.map(|visit| visit.ring);
-            self.awaited = visit.and_then(|visit| visit.awaited);
+            self.awaits_queue = visit.is_some_and(|visit| visit.awaits_queue);
             let members = visit.map_or(&[][..], |visit| visit.members);
             let after = members.iter().find(|member| member.node > me);
             self.successor = after.or(members.first()).map(|member| member.node);

@@ -225,9 +225,8 @@ struct World {
 }
 
 impl World {
-    /// The token visits all nodes of a ring now, and may be held for 180 ms. They wait for this
-    /// member.
-    fn visit(&mut self, awaited: Option<NodeId>) {
+    /// The token visits all nodes of a ring now, and may be held for 180 ms.
+    fn visit(&mut self, awaits_queue: bool) {
         let (at, members) = (
             self.now,
             self.hosts
@@ -246,7 +245,7 @@ impl World {
             members: &members,
             at,
             hold: ms(180),
-            awaited,
+            awaits_queue,
             repeated_at,
             is_saturated: false,
         };

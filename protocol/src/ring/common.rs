@@ -82,9 +82,6 @@ pub(crate) struct Common {
     pub(crate) progress: Progress,
     /// The last time at which this node retransmitted a frame twice in a row.
     pub(crate) repeated_at: Instant,
-    /// A member whose pause was announced is away. Meanwhile no other node is admitted: the larger
-    /// ring would lack the member.
-    pub(crate) is_waiting: bool,
     /// The nodes with which this node wanted to merge when it abandoned the installed ring.
     pub(crate) tried: Vec<Member>,
     /// The successor that has not taken the token of the last rings that ended or failed, and the
@@ -134,7 +131,6 @@ impl Common {
             third_last_visit: now,
             progress: Progress::default(),
             repeated_at: Instant::ZERO,
-            is_waiting: false,
             tried: Vec::new(),
             stuck: None,
             trace: Trace::default(),

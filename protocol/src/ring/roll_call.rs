@@ -18,24 +18,21 @@
 //! | `schedule` | when calls are sent |
 //! | `callee` | whether one member is due for a call, and what it has promised |
 //! | `promises` | what this node promises to a caller |
-//! | `announced_pause` | how long the ring waits for a member that has announced a pause |
 //! | `overdue_warning` | what the log says |
 //!
 //! Calls and answers also report a queue that is ahead of the token: see [`Drain`].
 
-mod announced_pause;
 mod callee;
 mod overdue_warning;
 mod promises;
 mod schedule;
 
+pub use self::callee::RollCallPromise;
 use self::{
-    announced_pause::AnnouncedPause,
     callee::Callee,
     overdue_warning::OverdueWarning,
     promises::{Caller, Promises},
 };
-pub use self::{announced_pause::AwaitedPause, callee::RollCallPromise};
 use super::{common::Common, flow::drain::Drain, timers::Timer};
 use crate::{
     identity::{Member, NodeId},
@@ -50,11 +47,10 @@ pub(super) struct RollCall {
     /// The other members of the installed ring.
     callees: Vec<Callee>,
     pub(super) promises: Promises,
-    pause: Option<AnnouncedPause>,
     /// `None` once the installed ring has ended.
     pub(super) drain: Option<Drain>,
-    /// When the ring last waited for an announced pause or a queue. A stall counts from then.
-    excused: Instant,
+    /// When the ring last waited for a queue. A stall counts from then.
+    queue_awaited_at: Instant,
     warning: OverdueWarning,
 }
 
@@ -66,25 +62,19 @@ impl RollCall {
             .filter(|member| **member != common.me)
             .map(|member| Callee::new(*member, &self.callees))
             .collect();
-        self.end_wait(common);
         self.drain = Some(Drain::default());
         self.on_visit(common);
     }
 
     /// The token has arrived, and its visit is not recorded yet.
     pub(super) fn on_visit(&mut self, common: &mut Common) {
-        if let Some(pause) = &self.pause
-            && pause.ends_with_visit(common)
-        {
-            self.end_wait(common);
-        }
         let first = common.now + schedule::first_call(common);
         if let Some(drain) = &mut self.drain {
             drain.on_visit(common, first);
         }
         if self.callees.is_empty() {
             common.timers.disarm(Timer::RollCall);
-        } else if self.pause.is_none() {
+        } else {
             self.warning.arm(first);
             // After a long absence, the calls go on until the visits renew the lease again.
             let due = match self.stall(common) {
@@ -99,16 +89,14 @@ impl RollCall {
 
     /// Calls the others that have not answered recently.
     pub(super) fn call(&mut self, common: &mut Common) {
-        if self.is_excused(common) {
-            self.excused = common.now;
+        if self.awaits_queue(common.now) {
+            self.queue_awaited_at = common.now;
         }
-        self.continue_wait(common);
         let call = wire::RollCall {
             ring: common.installed.ring,
             called_at: common.now.as_nanos(),
             generation: self.promises.generation,
             is_answer: false,
-            awaits_caller: false,
             is_promise: false,
             backdated_ms: 0,
             reports_queue: self.reports_queue(common),
@@ -155,7 +143,6 @@ impl RollCall {
         let promised = self.promises.give(common, caller, backdated);
         let answer = wire::RollCall {
             is_answer: true,
-            awaits_caller: self.awaits(from.node),
             is_promise: promised.is_some(),
             backdated_ms: promised.map_or(0, |start| promises::backdated_ms(common.now, start)),
             reports_queue: self.reports_queue(common),
@@ -182,18 +169,6 @@ impl RollCall {
         }
         let start = promises::start_of(called_at, answer.backdated_ms);
         callee.on_answer(called_at, answer.is_promise.then_some(start));
-
-        if let Some(pause) = &mut self.pause
-            && pause.awaited.node == common.me.node
-        {
-            if answer.awaits_caller {
-                pause.on_awaited_by(from.node, called_at);
-            } else if pause.was_awaited_by(from.node, called_at) {
-                // That member has seen the end of this node's pause. This node may not have
-                // noticed it, because its clock can be paused, too.
-                self.end_wait(common);
-            }
-        }
     }
 
     /// Logs which members do not answer, once for each absence of the token.
@@ -225,7 +200,7 @@ impl RollCall {
     /// See [`Ring::stall`](super::Ring::stall).
     pub(super) fn stall(&self, common: &Common) -> Option<Stall> {
         let first_round = common.settings.stall_timeout;
-        if self.callees.is_empty() || self.is_excused(common) {
+        if self.callees.is_empty() || self.awaits_queue(common.now) {
             return None;
         }
         // The timeout is `token` plus `consensus`, less corosync's hold time of 0.19 * `token`.
@@ -233,20 +208,18 @@ impl RollCall {
             .token_timeout()
             .saturating_sub(first_round * 81 / 100);
         Some(Stall {
-            since: common.lease_visits().last.max(self.excused),
+            since: common.lease_visits().last.max(self.queue_awaited_at),
             hold: common.settings.token_hold,
             first_round,
             round: consensus,
         })
     }
 
-    /// Whether the absence of the token has a known and harmless reason.
-    fn is_excused(&self, common: &Common) -> bool {
-        self.pause.is_some()
-            || self
-                .drain
-                .as_ref()
-                .is_some_and(|drain| drain.is_awaited(common.now))
+    /// Whether the token is late only because a queue of the ring's own frames is ahead of it.
+    pub(super) fn awaits_queue(&self, now: Instant) -> bool {
+        self.drain
+            .as_ref()
+            .is_some_and(|drain| drain.is_awaited(now))
     }
 
     /// From when a promise counts that this node gives now.
@@ -260,47 +233,5 @@ impl RollCall {
         self.drain
             .as_ref()
             .is_some_and(|drain| drain.is_reported(common.now))
-    }
-
-    pub(super) fn awaited(&self) -> Option<AwaitedPause> {
-        self.pause.as_ref().map(|pause| pause.awaited)
-    }
-
-    fn awaits(&self, node: NodeId) -> bool {
-        self.awaited().is_some_and(|pause| pause.node == node)
-    }
-
-    /// A member will be paused, and the others wait for it until then. A time in the past ends the
-    /// wait.
-    pub(super) fn expect_pause(&mut self, common: &mut Common, node: NodeId, until: Instant) {
-        if until > common.now {
-            self.pause = Some(AnnouncedPause::new(AwaitedPause { node, until }));
-            self.warning.disarm();
-            common.timers.arm(Timer::RollCall, common.now);
-        } else if self.awaits(node) {
-            self.end_wait(common);
-        }
-    }
-
-    /// Postpones the loss of the token for an announced pause, until the announced time is up.
-    fn continue_wait(&mut self, common: &mut Common) {
-        let Some(pause) = &self.pause else { return };
-        if pause.awaited.until <= common.now {
-            return self.end_wait(common);
-        }
-        let start = pause.timeout_start(common, &self.callees);
-        common.is_waiting = start.is_some();
-        if let Some(start) = start {
-            let due = start + common.token_timeout();
-            common.timers.postpone(Timer::TokenLoss, due);
-        }
-    }
-
-    /// No member is awaited any more.
-    pub(super) fn end_wait(&mut self, common: &mut Common) {
-        if self.pause.take().is_some() {
-            self.excused = common.now;
-        }
-        common.is_waiting = false;
     }
 }

@@ -7,6 +7,7 @@ use super::{
     *,
 };
 use crate::{
+    RingId,
     identity::BootId,
     wire::{CommitEntry, CommitReport, CommitToken, Held, Seq},
 };

@@ -52,14 +52,9 @@ pub struct Nack {
 /// A call to the other members of a ring, or an answer to it. Either shows that its sender is in
 /// the ring.
 ///
-/// Body: the ring's id, the time of the call (8 bytes), flags (1 byte): 1 for an answer, 2 if its
-/// sender waits for the caller, 4 for a promise, 8 for a queue; then the generation (8 bytes)
-/// and `backdated_ms` (4 bytes).
+/// Body: the ring's id, the time of the call (8 bytes), flags (1 byte): 1 for an answer, 2 for a
+/// promise, 4 for a queue; then the generation (8 bytes) and `backdated_ms` (4 bytes).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-#[expect(
-    clippy::struct_excessive_bools,
-    reason = "independent flags on the wire"
-)]
 pub struct RollCall {
     /// The sender's ring.
     pub ring: RingId,
@@ -69,8 +64,6 @@ pub struct RollCall {
     pub generation: u64,
     /// This is an answer.
     pub is_answer: bool,
-    /// In an answer: its sender waits for the caller, whose pause was announced.
-    pub awaits_caller: bool,
     /// In an answer: the sender respects a quorum lease that the caller counts from `called_at`.
     pub is_promise: bool,
     /// In a promise: the caller must count from this much earlier.
@@ -109,12 +102,7 @@ impl RollCall {
         put_head(out, FrameKind::RollCall);
         out.put_ring(self.ring);
         out.put_u64(self.called_at);
-        let flags = [
-            self.reports_queue,
-            self.is_promise,
-            self.awaits_caller,
-            self.is_answer,
-        ];
+        let flags = [self.reports_queue, self.is_promise, self.is_answer];
         out.put_u8(
             flags
                 .into_iter()
@@ -129,15 +117,13 @@ impl RollCall {
         let ring = from.ring()?;
         let called_at = from.u64()?;
         let flags = from.u8()?;
-        let [is_answer, awaits_caller, is_promise, reports_queue] =
-            [1, 2, 4, 8].map(|bit| flags & bit != 0);
+        let [is_answer, is_promise, reports_queue] = [1, 2, 4].map(|bit| flags & bit != 0);
         Ok(Self {
             ring,
             called_at,
             generation: from.u64()?,
             backdated_ms: from.u32()?,
             is_answer,
-            awaits_caller,
             is_promise,
             reports_queue,
         })

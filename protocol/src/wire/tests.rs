@@ -476,12 +476,11 @@ fn notices_and_parts() {
         &encode(|out| ack.encode(out)),
         &by_hand(7),
     );
-    for (is_answer, awaits_caller, is_promise, reports_queue, flags) in [
-        (false, false, false, false, 0),
-        (true, false, false, false, 1),
-        (true, true, false, false, 3),
-        (true, false, true, false, 5),
-        (false, false, false, true, 8),
+    for (is_answer, is_promise, reports_queue, flags) in [
+        (false, false, false, 0),
+        (true, false, false, 1),
+        (true, true, false, 3),
+        (false, false, true, 4),
     ] {
         let call = RollCall {
             ring,
@@ -489,7 +488,6 @@ fn notices_and_parts() {
             generation: 7,
             backdated_ms: 258,
             is_answer,
-            awaits_caller,
             is_promise,
             reports_queue,
         };

@@ -24,13 +24,6 @@ pub(super) enum AdminMessage {
         #[serde(with = "CutText::<REASON_BYTES_MAX>")]
         reason: String,
     },
-    /// This member will be paused, and the others wait for it.
-    ExpectPause {
-        /// Node and incarnation.
-        target: Member,
-        /// The maximum wait. Zero revokes the announcement.
-        seconds: u32,
-    },
     /// This member must leave the ring and start again.
     Restart(Member),
     /// Whether the sender, which was requested to restart, does so.
@@ -59,13 +52,8 @@ pub(super) enum RestartAnswer {
 impl AdminMessage {
     /// Wraps the message for the ring.
     pub(super) fn send(&self) -> OrderedMessage {
-        let guarantee = match self {
-            // The pause may begin as soon as one member has the announcement.
-            Self::ExpectPause { .. } => Guarantee::Safe,
-            _ => Guarantee::Agreed,
-        };
         let head = codec::encode(Topic::Admin as u8, self);
-        OrderedMessage::own(Class::Control, guarantee, head)
+        OrderedMessage::own(Class::Control, Guarantee::Agreed, head)
     }
 }
 
@@ -99,23 +87,16 @@ mod tests {
                 },
                 b"\x04\x00\xac\x02\x07\x03why",
             ),
-            (
-                AdminMessage::ExpectPause {
-                    target,
-                    seconds: 30,
-                },
-                b"\x04\x01\xac\x02\x07\x1e",
-            ),
-            (AdminMessage::Restart(target), b"\x04\x02\xac\x02\x07"),
-            (AdminMessage::Admit(node(5)), b"\x04\x04\x05"),
-            (answer(RestartAnswer::Agreed), b"\x04\x03\x00"),
-            (answer(RestartAnswer::Second), b"\x04\x03\x01"),
-            (answer(RestartAnswer::Needed), b"\x04\x03\x02"),
+            (AdminMessage::Restart(target), b"\x04\x01\xac\x02\x07"),
+            (AdminMessage::Admit(node(5)), b"\x04\x03\x05"),
+            (answer(RestartAnswer::Agreed), b"\x04\x02\x00"),
+            (answer(RestartAnswer::Second), b"\x04\x02\x01"),
+            (answer(RestartAnswer::Needed), b"\x04\x02\x02"),
             (
                 answer(RestartAnswer::Refused(reason())),
-                b"\x04\x03\x03\x03why",
+                b"\x04\x02\x03\x03why",
             ),
-            (answer(RestartAnswer::Cancelled), b"\x04\x03\x04"),
+            (answer(RestartAnswer::Cancelled), b"\x04\x02\x04"),
         ]
     }
 
@@ -123,8 +104,6 @@ mod tests {
     fn a_message_has_these_bytes_and_may_grow_but_not_shrink() {
         for (message, bytes) in examples() {
             assert_eq!(message.send().head, bytes);
-            let is_pause = matches!(message, AdminMessage::ExpectPause { .. });
-            assert_eq!(message.send().guarantee == Guarantee::Safe, is_pause);
             assert!((0..bytes.len()).all(|len| received(&bytes[..len]).is_none()));
             assert_eq!(received(&[bytes, b"more"].concat()), Some(message));
         }
@@ -133,9 +112,9 @@ mod tests {
     #[test]
     fn an_unknown_kind_and_node_zero_are_dropped_and_an_unknown_answer_is_not() {
         assert_eq!(received(b"\x04\x0f"), None);
-        assert_eq!(received(b"\x04\x04\x00"), None);
+        assert_eq!(received(b"\x04\x03\x00"), None);
         let unknown = AdminMessage::RestartAnswer(RestartAnswer::Unknown);
-        assert_eq!(received(b"\x04\x03\x20what"), Some(unknown));
+        assert_eq!(received(b"\x04\x02\x20what"), Some(unknown));
     }
 
     #[test]

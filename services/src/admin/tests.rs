@@ -6,7 +6,6 @@ use protocol::{BootId, RingId, RingSeq};
 use super::*;
 use crate::cfg::tests::{CLIENT, at, errors, links, node};
 
-mod announced_pause;
 mod restart;
 
 pub(crate) const COMMAND: CommandId = CommandId(7);
@@ -91,7 +90,6 @@ impl Others {
             effectiveness: Effectiveness::Certain,
             dependents: &self.dependents,
             keeps_quorum_without: &|_| !self.is_needed,
-            can_wait_for: &|_| !self.is_needed,
         };
         admin.handle_message(now, node(sender), message, &facts, out)
     }

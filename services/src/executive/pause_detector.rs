@@ -48,9 +48,8 @@ impl PauseDetector {
         (now.since(before) >= DELAY_MIN.min(self.token_timeout / 2)).then_some(before)
     }
 
-    /// Counts a timeout that is `late`. `is_announced`: the cluster expected this node to be
-    /// paused.
-    pub(super) fn record(&mut self, now: Instant, late: Duration, is_announced: bool) -> DelayKind {
+    /// Counts a timeout that is `late`.
+    pub(super) fn record(&mut self, now: Instant, late: Duration) -> DelayKind {
         if late >= DELAY_MIN {
             self.stats.late += late;
         }
@@ -58,11 +57,7 @@ impl PauseDetector {
             return DelayKind::Jitter;
         }
         self.stats.pauses = self.stats.pauses.wrapping_add(1);
-        // The counters include every pause. `last_pause` is reported as a fault, which a live
-        // migration that the administrator has announced is not.
-        if !is_announced {
-            self.stats.last_pause = Some((now, late));
-        }
+        self.stats.last_pause = Some((now, late));
         if late > self.token_timeout {
             DelayKind::LongPause
         } else {

@@ -25,8 +25,6 @@ pub(super) enum Progress {
     Alone,
     /// A ring is being formed or synchronised.
     Changing,
-    /// The ring waits for an announced pause, which has events of its own.
-    Excused,
 }
 
 /// The time since the ring last made progress.
@@ -81,10 +79,6 @@ impl StallWatch {
     ) -> Option<NodeEvent> {
         match *progress {
             Progress::Changing => None,
-            Progress::Excused => {
-                self.0 = None;
-                None
-            }
             Progress::Alone => self.0.take()?.end(now, me, None, limit),
             Progress::Visited {
                 ring,

@@ -58,10 +58,6 @@ pub(super) fn of(
         };
         nodes.entry(wait.node.get()).or_default().damped = Some(damping);
     }
-    if let Some(pause) = ring.awaited() {
-        nodes.entry(pause.node.get()).or_default().awaited_ms =
-            Some(milliseconds(pause.until.since(now)));
-    }
     let waits_for = match outside {
         Some(what) => Some(Wait::Start {
             what: what.to_owned(),

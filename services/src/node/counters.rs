@@ -17,8 +17,7 @@ pub struct ExecutiveStats {
     /// Total time for which this node was not scheduled while it had work to do. Delays of a few
     /// milliseconds are not counted.
     pub late: Duration,
-    /// The last of these pauses that was not announced: when it ended, and by how much the node was
-    /// late.
+    /// The last of these pauses: when it ended, and by how much the node was late.
     pub last_pause: Option<(Instant, Duration)>,
 }
 

@@ -200,7 +200,6 @@ impl Admission {
             Command::RotateKey { .. } => (Right::Manage, "corosyncctl key rotate"),
             Command::Restart { .. } => (Right::Manage, "corosyncctl restart"),
             Command::CancelRestart => (Right::Own, "corosync-agent restart"),
-            Command::ExpectPause { .. } => (Right::Manage, "corosyncctl pause-expected"),
             Command::Admit { .. } => (Right::Manage, "corosyncctl node admit"),
             Command::ForceQuorum { .. } | Command::UndoForce => {
                 (Right::Manage, "corosyncctl quorum force")

@@ -14,7 +14,7 @@ use lab::{Flavour, sandbox::Test};
 use crate::system::{
     applications::sessions,
     membership::arbiter,
-    operations::{changes, nodes, upgrade},
+    operations::{changes, nodes},
     security::cleartext,
 };
 use crate::{production, proxmox, system::membership::damping};
@@ -72,7 +72,6 @@ fn test_of(kind: RemedyKind) -> &'static str {
         AlignVotes => name(&changes::tie_breakers_that_two_halves_choose_give_neither_quorum),
         CompleteNewCluster => name(&changes::the_votes_of_a_former_cluster_do_not_count),
         UndoJoin => name(&changes::a_join_behind_a_firewall_fails_and_costs_no_quorum),
-        CancelPause => name(&upgrade::one_command_restarts_all_nodes_one_after_the_other),
         ForceLocks => name(&sessions::what_cannot_be_safe_is_refused_with_its_reason),
         ReplaceArbiter => {
             name(&arbiter::an_arbiter_that_has_lost_its_key_is_replaced_at_the_same_address)

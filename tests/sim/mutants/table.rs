@@ -167,7 +167,6 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
             }]
         }
         M::AnnouncedAtOnce => scenario!(restarted_nodes_wait_for_the_lease_of_the_third),
-        M::NeededMemberAwaited => scenario!(nobody_waits_for_a_node_that_may_have_quorum_alone),
         M::RestartForgetsToWait => random(&[21]),
         M::FullQueueOvertaken => random(&[18]),
         M::ReplayAccepted => scenario!(what_comes_again_is_dropped),

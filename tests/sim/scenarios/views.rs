@@ -2,7 +2,6 @@
 
 mod admission;
 mod crash;
-mod expected_pause;
 mod large;
 mod leave;
 mod membership;

@@ -14,7 +14,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
         "Configure",
         &["init", "node", "arbiter", "config", "key", "reload"],
     ),
-    ("Maintain", &["restart", "pause-expected"]),
+    ("Maintain", &["restart"]),
     (
         "Run programs",
         &["lock", "elect", "register", "leader", "claims"],

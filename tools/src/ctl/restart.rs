@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use api::{DlmUse, Remedy};
+use api::DlmUse;
 use clap::Args;
 use corosync_client::admin::{ClientError, Command, Error, ErrorKind, Files, Members, NodeState};
 use diagnosis::printable;
@@ -228,18 +228,6 @@ fn check(local: &NodeState, members: &[u32]) -> Result<(), Failure> {
     if !local.view.is_quorate {
         let text = "there is no quorum: `corosyncctl quorum explain` shows why";
         return Err(Failure::with_code(text, Exit::NotQuorate as u8));
-    }
-    if let Some((&awaited, _)) = local
-        .nodes
-        .iter()
-        .find(|(_, node)| node.awaited_ms.is_some())
-    {
-        return Err(Failure::new(format_args!(
-            "a pause of {} was announced, and a restart would cancel it: wait until it is back, \
-             or {}",
-            local.label(awaited),
-            Remedy::CancelPause { node: awaited }
-        )));
     }
     Ok(())
 }

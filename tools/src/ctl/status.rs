@@ -339,10 +339,6 @@ fn presence(state: &NodeState, id: u32, node: &Node) -> Span {
     if lacks_vote {
         remarks += ", no vote yet";
     }
-    if let Some(ms) = node.awaited_ms {
-        let seconds = ms.div_ceil(1_000);
-        remarks += &format!(", pause announced: the others wait up to {seconds} s");
-    }
     if let Some(damped) = node.damped {
         let seconds = damped.wait_ms.div_ceil(1_000);
         remarks += &format!(", flap damping: waits {seconds} s more");

@@ -147,7 +147,7 @@ fn full_state() -> Value {
     });
     let node = json!({
         "name": "beta", "addresses": ["192.0.2.2"], "run": 1, "changed_ms_ago": 2, "down": "silent",
-        "rejected": { "cause": "other_key" }, "damped": {}, "awaited_ms": 3, "links": [link],
+        "rejected": { "cause": "other_key" }, "damped": {}, "links": [link],
     });
     let quorum = json!({
         "cause": "majority", "reason": "text", "decisive": [1], "voter_sets": ["text"], "without_vote": [2],
@@ -273,7 +273,6 @@ fn answers_of_earlier_releases_are_read() {
     check_words("api/causes/reject-cause", api::RejectCause::ALL);
     check_words("api/causes/ring-end", api::RingEnd::ALL);
     check_words("api/causes/stop-cause", api::StopCause::ALL);
-    check_words("api/causes/wait-end", api::WaitEnd::ALL);
     check_words("api/causes/workaround", api::Workaround::ALL);
     check_words("api/error-kinds", ErrorKind::ALL);
     check_words("api/quorum-options", api::QuorumOption::ALL);
@@ -323,7 +322,6 @@ fn commands_of_earlier_releases_are_read() {
         { "command": "invite", "name": "beta", "seconds": 1, "secret": vec![2; 16], "addresses": ["192.0.2.2"] },
         { "command": "revoke", "name": "beta" },
         { "command": "restart", "node": 1 },
-        { "command": "expect_pause", "node": 1, "seconds": 2 },
         { "command": "admit", "node": 1 },
         { "command": "force_quorum", "permanent": true },
         { "command": "undo_force" },
@@ -451,7 +449,6 @@ fn the_json_of_earlier_releases_is_still_printed() {
         ("config-set", "config set totem.token 2000"),
         ("key-status", "key status"),
         ("reload", "reload"),
-        ("pause-expected", "pause-expected --node beta --for 1m"),
         ("convert", &convert),
         ("error", "node move nobody 192.0.2.9"),
     ];

@@ -1,4 +1,4 @@
-//! Members whose pause was announced: their silence ends no session.
+//! While the ring waits for a queue, the silence of a member ends no session.
 
 use super::*;
 
@@ -6,12 +6,12 @@ use super::*;
 fn the_silence_of_an_awaited_member_ends_no_session() {
     let mut world = World::together(3);
     world.run(ms(5_000));
-    world.visit(Some(node(3)));
+    world.visit(true);
     world.host(3).mute = true;
     world.run(ms(25_000));
     world.host(3).mute = false;
     world.run(ms(1_000));
-    world.visit(None);
+    world.visit(false);
     world.run(ms(5_000));
     for host in &mut world.hosts {
         assert_eq!(host.take_events(), [], "node {}", host.member.node);
@@ -19,15 +19,12 @@ fn the_silence_of_an_awaited_member_ends_no_session() {
 }
 
 #[test]
-fn another_member_is_missed_in_the_usual_time_and_then_the_awaited_one_at_once() {
+fn a_silent_member_is_missed_at_once_when_the_ring_ends() {
     let mut world = World::together(3);
     world.run(ms(5_000));
-    world.visit(Some(node(3)));
+    world.visit(true);
     world.host(3).mute = true;
     world.run(ms(10_000));
-    let dead = world.kill(2).member;
-    world.run(ms(1_100));
-    assert_eq!(world.host(1).take_events(), [down(dead, DownCause::Silent)]);
     // The ring ends.
     let now = world.now;
     world.host(1).links.handle_rotation(now, None);

@@ -45,7 +45,7 @@ impl World {
 
     /// The token visits all nodes of a ring, and is held for 180 ms.
     fn rotate(&mut self) {
-        self.visit(None);
+        self.visit(false);
         self.run(ms(180));
     }
 
@@ -323,7 +323,7 @@ fn pings_that_cross_after_a_suppression_end_no_session() {
     world.run(ms(5_000));
     for visit in 0..300 {
         let at = world.now;
-        world.visit(None);
+        world.visit(false);
         for host in &mut world.hosts {
             if visit % 15 == 0 {
                 (0..7).for_each(|peer| host.ping(at, peer));

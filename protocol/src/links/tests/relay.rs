@@ -6,7 +6,7 @@ use crate::crypto::Header;
 /// Nodes that have just formed a ring.
 fn ring(nodes: u32) -> World {
     let mut world = World::together(nodes);
-    world.visit(None);
+    world.visit(false);
     world
 }
 

@@ -228,16 +228,14 @@ fn frames_of_earlier_releases_are_read() {
             bytes: b"part",
         }),
     ];
-    let calls = [0, 1, 3, 5, 8].map(|flags| {
-        let [is_answer, awaits_caller, is_promise, reports_queue] =
-            [1, 2, 4, 8].map(|bit| flags & bit != 0);
+    let calls = [0, 1, 3, 4].map(|flags| {
+        let [is_answer, is_promise, reports_queue] = [1, 2, 4].map(|bit| flags & bit != 0);
         Frame::RollCall(RollCall {
             ring,
             called_at: flags,
             generation: 2,
             backdated_ms: 3,
             is_answer,
-            awaits_caller,
             is_promise,
             reports_queue,
         })

@@ -20,10 +20,6 @@ impl OverdueWarning {
         self.first_call = Some(first_call);
     }
 
-    pub(super) fn disarm(&mut self) {
-        self.first_call = None;
-    }
-
     pub(super) fn log_if_due(&mut self, common: &Common, callees: &[Callee]) {
         let now = common.now;
         let Some(first) = self

@@ -14,7 +14,7 @@ use crate::{
     mutant,
     ring::{
         cause::{GatherCause, Step},
-        common::{Common, FRAME_BYTES_USUAL, Visits},
+        common::{Common, FRAME_BYTES_USUAL},
         flow::{
             congestion::{Conditions, Congestion},
             pacing::{LastFrame, Pacer, Situation},

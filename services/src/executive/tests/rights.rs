@@ -154,13 +154,6 @@ fn every_command_needs_its_right() {
         (Command::Reload, Right::Manage),
         (Command::RotateKey { force: false }, Right::Manage),
         (Command::Restart { node: 1 }, Right::Manage),
-        (
-            Command::ExpectPause {
-                node: 1,
-                seconds: 1,
-            },
-            Right::Manage,
-        ),
         (Command::Admit { node: 1 }, Right::Manage),
         (Command::ForceQuorum { permanent: true }, Right::Manage),
         (Command::UndoForce, Right::Manage),

@@ -6,7 +6,7 @@
 //! A timer alone cannot end the wait: all members must end it at the same position in the total
 //! order. So members that have waited send numbered reminders, and the delivery of the last one
 //! ends it. A member sends a number only after the one before was delivered. So however long the
-//! token is stalled, as in an announced pause, that counts as one interval.
+//! token is stalled, that counts as one interval.
 
 use protocol::Instant;
 

@@ -184,7 +184,7 @@ fn twist_once(frame: &mut Frame<'_>, known: &Known, input: &mut Input<'_>) {
             0 => call.ring = known.some_ring(input),
             1 => call.called_at = near(call.called_at, input),
             2 => call.is_answer = !call.is_answer,
-            _ => call.awaits_caller = !call.awaits_caller,
+            _ => call.is_promise = !call.is_promise,
         },
     }
 }
@@ -476,13 +476,12 @@ pub(super) fn make_up(known: &Known, input: &mut Input<'_>) -> Vec<u8> {
         }),
         8 => {
             let (called_at, flags) = (known.some_seq(input), input.u8());
-            let (is_answer, awaits_caller) = (flags & 1 != 0, flags & 2 != 0);
+            let is_answer = flags & 1 != 0;
             Frame::RollCall(RollCall {
                 ring,
                 called_at,
                 generation: known.some_seq(input),
                 is_answer,
-                awaits_caller,
                 is_promise: is_answer,
                 backdated_ms: u32::from(flags & 0xf0) << 24,
                 reports_queue: flags & 8 != 0,

@@ -84,11 +84,6 @@ pub(crate) fn sbd_resets_are_avoided_while_a_node_is_removed_and_added() {
             "corosyncctl config set quorum.device.model net",
             numbers,
         );
-        assert_refused(
-            testbed,
-            "corosyncctl pause-expected --for 30s",
-            "in time, also during a pause of 30 s",
-        );
         testbed.machines.run(
             1,
             "crm_attribute --name stonith-watchdog-timeout --update 6",

@@ -115,8 +115,10 @@ fn the_arbiter_survives_an_edit_and_saves_the_last_node() {
 fn commands_that_would_harm_proxmox_are_refused() {
     let mut bed = Testbed::start(Setup::new(3));
     for (command, advice) in [
-        ("pause-expected --for 40s", "announce at most 30 s"),
-        (&format!("node add {}", Network::address(4)), "with pvecm"),
+        (
+            format!("node add {}", Network::address(4)).as_str(),
+            "with pvecm",
+        ),
         ("node remove node3", "with pvecm"),
     ] {
         let refusal = bed.run(1, &format!("! corosyncctl {command}"));

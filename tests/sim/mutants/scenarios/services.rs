@@ -121,29 +121,6 @@ pub(crate) fn what_a_program_sent_before_it_left_is_heard() {
     world.finish();
 }
 
-/// Node A has three of five votes. It announces a pause, but it is cut off and starts again.
-pub(crate) fn nobody_waits_for_a_node_that_may_have_quorum_alone() {
-    let options = Options {
-        quorum: Some(votes::Options::default()),
-        votes: vec![3, 1, 1],
-        ..Options::default()
-    };
-    let mut world = World::started(seed!(), ["a", "b", "c"], options);
-    world.run_until_operational();
-    world.run_until_quorate(&["a", "b", "c"], ms(5000));
-    world.expect_pause("b", "a", 30);
-    world.run_for(ms(1000));
-    world.cut(["a"], ["b", "c"]);
-    world.crash("a");
-    world.restart("a");
-    // Otherwise b and c would hold all clients for a node that has continued without them.
-    world.run_until_rings(&[&["a"], &["b", "c"]], ms(10_000));
-    world.run_for(ms(5_000));
-    world.heal();
-    world.run_until_operational();
-    world.finish();
-}
-
 /// Nodes A and B restart out of reach of C, which notices nothing until its lease ends.
 pub(crate) fn restarted_nodes_wait_for_the_lease_of_the_third() {
     let options = Options {

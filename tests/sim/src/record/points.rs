@@ -52,7 +52,7 @@ impl AddAssign<&Points> for Points {
 }
 
 /// The names of all situations.
-pub const POINTS: [&str; 89] = [
+pub const POINTS: [&str; 88] = [
     // Actions on the cluster, and faults of the network.
     "divide",
     "one-way cut",
@@ -72,7 +72,6 @@ pub const POINTS: [&str; 89] = [
     "crash after a write",
     "start",
     "pause",
-    "announced pause",
     "clock gap",
     "clock stopped",
     "clock rate",

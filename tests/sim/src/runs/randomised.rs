@@ -173,9 +173,6 @@ impl Plan {
                 .iter_mut()
                 .for_each(|workload| workload.sizes = Sizes::Small);
         }
-        if seed % 16 == 11 {
-            schedule = schedule::announce(&mut Rng::new(seed ^ 0x7061_7573_6500), schedule);
-        }
         options.links = case
             .links
             .map_or(if seed % 5 == 4 { 2 } else { 1 }, usize::from);

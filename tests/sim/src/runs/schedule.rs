@@ -92,8 +92,6 @@ pub enum Action {
     Pause { node: usize, duration: Duration },
     /// A node's machine is paused, and its clock does not count the time.
     Stall { node: usize, duration: Duration },
-    /// An operator on a node announces that the node will be paused.
-    Announce { node: usize, seconds: u32 },
     /// A node's clock jumps ahead, as after a suspend.
     ClockGap { node: usize, by: Duration },
     /// A node's clock runs fast by this many parts per million.
@@ -171,7 +169,6 @@ impl Action {
             Self::Start { .. } => "start",
             Self::Pause { .. } => "pause",
             Self::Stall { .. } => "clock stopped",
-            Self::Announce { .. } => "announced pause",
             Self::ClockGap { .. } => "clock gap",
             Self::ClockRate { .. } => "clock rate",
             Self::Leave { .. } => "leave",
@@ -293,33 +290,6 @@ pub fn draw(rng: &mut Rng, scope: &Scope) -> Vec<Timed> {
     schedule
 }
 
-/// Announces most pauses of this schedule shortly before they begin. Some last longer than
-/// announced.
-#[must_use]
-pub fn announce(rng: &mut Rng, schedule: Vec<Timed>) -> Vec<Timed> {
-    let mut announced = Vec::new();
-    for timed in &schedule {
-        if let Action::Pause { node, .. } | Action::Stall { node, .. } = timed.action
-            && rng.chance(700)
-        {
-            let at = timed
-                .at
-                .saturating_sub(rng.duration(Duration::ZERO..NOTICE_MAX));
-            let seconds = 1 + u32::try_from(rng.below(5)).expect("a few");
-            announced.push(Timed {
-                at,
-                action: Action::Announce { node, seconds },
-            });
-        }
-    }
-    announced.extend(schedule);
-    announced.sort_by_key(|timed| timed.at);
-    announced
-}
-
-/// The longest time from an announcement to the pause. After the shortest ones, not all nodes know
-/// it.
-const NOTICE_MAX: Duration = Duration::from_millis(500);
 /// The time between two faults.
 const CALM: std::ops::Range<Duration> = Duration::from_millis(200)..Duration::from_millis(4000);
 /// The time around a fault in which messages are sent.

@@ -107,7 +107,6 @@ impl World {
             | Action::Start { node }
             | Action::Pause { node, .. }
             | Action::Stall { node, .. }
-            | Action::Announce { node, .. }
             | Action::DiskTakes { node, .. } => health.degraded == Some(*node),
             _ => false,
         };

@@ -68,12 +68,6 @@ impl World {
             }
             Action::Pause { node, duration } => self.pause_node(node, duration),
             Action::Stall { node, duration } => self.stall_node(node, duration),
-            Action::Announce { node, seconds } => {
-                if self.nodes[node].is_up() {
-                    let name = self.nodes[node].identity.name.clone();
-                    self.expect_pause(&name, &name, seconds);
-                }
-            }
             Action::ClockGap { node, by } => {
                 self.nodes[node].clock_jumped = Some(self.now);
                 self.history.clock_jumped(node, by);
@@ -197,7 +191,6 @@ impl World {
             | Action::Start { node }
             | Action::Pause { node, .. }
             | Action::Stall { node, .. }
-            | Action::Announce { node, .. }
             | Action::ClockGap { node, .. }
             | Action::ClockRate { node, .. }
             | Action::Leave { node }

@@ -75,7 +75,6 @@ impl World {
         let bound = ring.token_timeout().max(self.options.timing.peer_timeout) * 2
             + self.change_max()
             + disks;
-        (is_in_service && ring.awaited().is_none() && !ring.awaits_queue())
-            .then_some((ring.queued_bytes() > 0, bound))
+        (is_in_service && !ring.awaits_queue()).then_some((ring.queued_bytes() > 0, bound))
     }
 }

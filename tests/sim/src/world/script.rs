@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use api::Command;
 use ipc::message::{ClientId, Request, votequorum};
 use protocol::{Instant, ring::Guarantee, wire::FrameKind};
 
@@ -163,14 +162,6 @@ impl World {
             name,
             Request::Votequorum(votequorum::Request::SetExpected { expected_votes }),
         );
-    }
-
-    /// An operator on the node `on` announces a pause of a node. The others wait for it for so many
-    /// seconds at most.
-    #[track_caller]
-    pub fn expect_pause(&mut self, on: &str, name: &str, seconds: u32) {
-        let node = self.nodes[self.index(name)].identity.id.get();
-        self.command(self.index(on), Command::ExpectPause { node, seconds });
     }
 
     /// An operator sends a request to a node, and does not wait for the reply.

@@ -73,12 +73,7 @@ impl Operational {
             .retransmitter
             .request_timeout()
             .max(self.congestion.latest_rotation() * 2);
-        // A paused member forwards the token as soon as it is back.
-        let wait = if common.is_waiting {
-            Duration::MAX
-        } else {
-            usual.saturating_mul(self.requests.repeats.max(1))
-        };
+        let wait = usual.saturating_mul(self.requests.repeats.max(1));
         let pacing = common.settings.pacing();
         let pause = pacing.news().saturating_mul(1 + self.requests.repeats);
         wait.min(common.settings.token_hold) + pause.min(pacing.routine())

@@ -292,7 +292,7 @@ impl Merge {
         };
         let heard: Vec<_> = self.foreign_nodes(common).filter(is_candidate).collect();
         let poor = common.reach.rows.has_poor_links(ring);
-        if heard.is_empty() && !poor || common.is_waiting {
+        if heard.is_empty() && !poor {
             self.met = None;
             return ring.clone();
         }

@@ -5,8 +5,7 @@ use std::time::Duration;
 use lab::{
     Flavour, NodeNumber, eventually,
     production::{
-        Fault,
-        Fencing::{self, DisklessSbd, Power},
+        Fencing::{self, DisklessSbd},
         Setup, Testbed,
         Topology::ThreeNodes,
     },
@@ -21,7 +20,6 @@ pub(super) fn tests() -> Vec<Test> {
     system_tests![
         [MACHINES] a_device_with_a_long_sync_timeout_is_added_under_diskless_sbd,
         [MACHINES] a_running_node_is_removed_by_a_reload_under_diskless_sbd,
-        [MACHINES] a_node_loses_power_during_its_announced_pause,
     ]
 }
 
@@ -45,22 +43,6 @@ fn a_running_node_is_removed_by_a_reload_under_diskless_sbd() {
         })
     });
     assert_eq!(reset, [vec![3], vec![]]);
-}
-
-/// corosync has no announcements.
-fn a_node_loses_power_during_its_announced_pause() {
-    const ANNOUNCED: Duration = Duration::from_secs(40);
-    let [theirs, ours] = on_both(|flavour| {
-        on_testbed(setup(flavour, Power), |testbed| {
-            if flavour == Flavour::Ours {
-                let command = format!("corosyncctl pause-expected --for {ANNOUNCED:?}");
-                testbed.machines.run(testbed.writer().node, &command);
-            }
-            let failover = testbed.fail_over(Fault::PowerLoss)?;
-            Ok(failover.expect("the resource has moved").promotion)
-        })
-    });
-    assert!(ours < theirs + ANNOUNCED + Duration::from_secs(5));
 }
 
 fn setup(flavour: Flavour, fencing: Fencing) -> Setup {

@@ -1,7 +1,5 @@
 //! Three real daemons: formation of a ring, crashes, partitions and merges.
 
-use std::{thread, time::Duration};
-
 use lab::{
     Client, ClientOptions, Cluster, Ended, Event, HANG, Report, Spec, StateFault, now_ns, sandbox,
     settle, system_tests,
@@ -16,7 +14,6 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [Libcpg] a_partition_makes_two_rings_and_healing_makes_one,
         [Libcpg] a_ring_is_whole_again_after_a_link_failed_in_one_direction,
         [Libcpg] a_paused_daemon_comes_back_to_the_ring,
-        [Libcpg] a_pause_that_was_announced_changes_no_ring,
         [Libcpg] the_order_holds_while_a_tenth_of_all_packets_is_lost,
         [Libcpg] a_running_daemon_survives_a_read_only_state_directory,
         [Libcpg] a_running_daemon_survives_a_full_state_directory,
@@ -196,27 +193,6 @@ fn a_paused_daemon_comes_back_to_the_ring() {
         client.wait_members(mark, &[1, 2, 3]);
     }
     assert_new_group_works(&cluster);
-}
-
-fn a_pause_that_was_announced_changes_no_ring() {
-    let mut cluster = Cluster::start(Spec::default());
-    let mut clients = cluster.clients(&ClientOptions::default());
-    let marks: Vec<_> = clients.iter_mut().map(Client::mark).collect();
-    let tool = sandbox::program("corosyncctl");
-    let said = cluster.run_on(1, tool, ["pause-expected", "--node", "3", "--for", "60s"]);
-    assert!(said.status.success(), "{said:?}");
-    cluster.node_mut(3).pause();
-    clients[0].command("send 100");
-    // The ring waits for a token for one second, unless a pause was announced.
-    thread::sleep(Duration::from_secs(8));
-    cluster.node_mut(3).resume();
-    assert_order(&settle(&mut clients));
-    for (client, mark) in clients.iter().zip(marks) {
-        let rings = client.history()[mark..]
-            .iter()
-            .filter(|event| matches!(event, Event::Ring { .. }));
-        assert_eq!(rings.count(), 0, "{:?}", client.history());
-    }
 }
 
 fn the_order_holds_while_a_tenth_of_all_packets_is_lost() {

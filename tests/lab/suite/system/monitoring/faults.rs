@@ -234,30 +234,6 @@ fn machines(trial: &mut Trial) {
     });
     trial.wait_whole(NODES);
 
-    let overdue = Fault {
-        name: "a pause is longer than announced",
-        words: &["ode 3 (node3) was paused for", "longer than announced"],
-        sample: (1, "corosync_events_total{kind=\"pause_over\"}"),
-    };
-    trial.play(&overdue, |cluster| {
-        // A ring that has just formed refuses it.
-        let announce = || {
-            ctl(cluster, &["pause-expected", "--node", "3", "--for", "2s"])
-                .status
-                .success()
-        };
-        assert!(
-            eventually(HANG, || announce().then_some(())).is_some(),
-            "the others do not wait for node 3"
-        );
-        cluster.node_mut(3).pause();
-        // The metrics may still show the ring of the previous pause.
-        wait_metric(cluster, 1, "corosync_events_total{kind=\"pause_over\"}");
-        wait_metric(cluster, 1, "corosync_ring_members 3");
-        cluster.node_mut(3).resume();
-    });
-    trial.wait_whole(NODES);
-
     let killed = Fault {
         name: "a daemon is killed",
         words: &["orosync on node 2 (node2) crashed"],

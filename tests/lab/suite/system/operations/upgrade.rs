@@ -6,14 +6,11 @@
 
 use std::{env, fs, path::PathBuf, process::Stdio};
 
-use corosync_client::admin::Remedy;
 use lab::{
     ClientOptions, Cluster, Ended, Flavour, HANG, NodeNumber, Program, Spec, eventually,
     order::{Entry, Log, check},
     sandbox, system_tests,
 };
-
-use super::nodes::{follow_on, succeed};
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     system_tests![
@@ -147,7 +144,7 @@ impl Load {
 }
 
 pub(crate) fn one_command_restarts_all_nodes_one_after_the_other() {
-    // The token timeout is long, so that a busy machine does not look like an announced pause.
+    // The token timeout is long, so that a busy machine is not evicted.
     let spec = Spec {
         flavour: Flavour::Ours,
         hosts: true,
@@ -179,20 +176,6 @@ pub(crate) fn one_command_restarts_all_nodes_one_after_the_other() {
         said.contains("its configuration file cannot be used"),
         "{said}"
     );
-
-    // A restart would end the ring, and with it the wait for a node.
-    succeed(
-        &cluster,
-        1,
-        &["pause-expected", "--node", "node2", "--for", "10m"],
-    );
-    let refused = cluster.run_on(1, sandbox::program("corosyncctl"), ["restart", "node3"]);
-    let said = String::from_utf8_lossy(&refused.stderr);
-    assert!(
-        !refused.status.success() && said.contains("was announced"),
-        "{said}"
-    );
-    follow_on(&cluster, 1, &said, &Remedy::CancelPause { node: 2 });
 
     let mut command = cluster.command(1, sandbox::program("corosyncctl"));
     command

@@ -1,6 +1,5 @@
 //! Commands to whole nodes: reloads, shutdowns, kills.
 
-use api::WaitEnd;
 use bytes::Bytes;
 
 use services::executive::{Agreement, CheckSubject, FileRequest, InstalledFile};
@@ -469,78 +468,4 @@ fn a_node_is_killed_from_another_one() {
     };
     assert_eq!(killed(net.take(2)), None);
     assert_eq!(killed(net.take(3)), Some((1, "enough".to_owned())));
-}
-
-/// Nodes with quorum. Node 1 announces a pause of the last one, and it follows. Returns the answer
-/// to the announcement.
-fn announced(nodes: u32, pause: Duration) -> (Net, Option<Result<(), ErrorKind>>) {
-    let mut net = Net::administered_as(nodes, |node, nodes| {
-        voting(node, nodes, Duration::from_secs(1))
-    });
-    net.run_for(Duration::from_secs(4));
-    net.administer(
-        1,
-        Command::ExpectPause {
-            node: nodes,
-            seconds: 30,
-        },
-    );
-    net.run_for(Duration::from_millis(300));
-    let answer = outcome(&net.take(1));
-    net.events.clear();
-    net.pause(nodes, pause);
-    net.run_for(Duration::from_secs(5));
-    (net, answer)
-}
-
-#[test]
-fn an_announced_pause_costs_no_membership_change_and_the_others_keep_quorum() {
-    let (net, answer) = announced(3, Duration::from_secs(25));
-    assert_eq!(answer, Some(Ok(())));
-    let node_3 = NodeId::new(3).unwrap();
-    for node in 1..=3 {
-        let events: Vec<_> = net
-            .events
-            .iter()
-            .filter(|(id, _)| *id == node)
-            .map(|(_, event)| event)
-            .collect();
-        let over = NodeEvent::PauseOver {
-            target: node_3.get(),
-            cause: WaitEnd::Returned,
-        };
-        assert!(events.contains(&&over), "node {node}: {events:?}");
-        assert!(
-            !events
-                .iter()
-                .any(|event| matches!(event, NodeEvent::Ring { .. })),
-            "node {node}: {events:?}"
-        );
-        let is_lost = events
-            .iter()
-            .any(|event| matches!(event, NodeEvent::QuorumLost { .. }));
-        // It cannot know at once whether the others have waited.
-        assert_eq!(is_lost, node == 3, "node {node}: {events:?}");
-        assert!(
-            net.executive(node)
-                .inspect()
-                .quorate_in(net.now())
-                .is_some(),
-            "node {node}"
-        );
-    }
-    // A longer token timeout would be the wrong remedy.
-    assert_eq!(net.executive(3).inspect().stats().last_pause, None);
-}
-
-#[test]
-fn the_others_do_not_wait_where_they_need_the_node_for_quorum() {
-    let (mut net, answer) = announced(2, Duration::from_secs(10));
-    assert_eq!(answer, Some(Err(ErrorKind::NoQuorum)));
-    let has_new_ring = net
-        .events
-        .iter()
-        .any(|(id, event)| *id == 1 && matches!(event, NodeEvent::Ring { .. }));
-    assert!(has_new_ring, "{:?}", net.events);
-    assert_eq!(net.members(1), 2, "node 2 is back");
 }

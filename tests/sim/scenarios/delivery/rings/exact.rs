@@ -4,7 +4,6 @@
 
 mod hostile;
 mod nested;
-mod roll_call;
 mod sequence;
 mod views;
 
@@ -20,7 +19,7 @@ use bytes::Bytes;
 use protocol::{
     BootId, Instant, Member, NodeId, RingId, RingSeq,
     ring::{
-        Guarantee, Output, PeerChange, Phase, Ring, Visits,
+        Guarantee, Output, PeerChange, Phase, Ring,
         fixtures::{self, join, settings},
     },
     wire::{Frame, Join, Marks, MergeDetect, ReachRow, ReachTable, Token, TokenAck},
