@@ -104,7 +104,7 @@ use link::Link;
 use peer::Peer;
 use policy::Policy;
 use prober::Pace;
-use session::Claim;
+use session::ReceivedLinkFrame;
 
 /// The recipients of a frame.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -345,10 +345,10 @@ impl Links {
             if class == Class::Frame {
                 return Err(DatagramError::Unproven { node });
             }
-            let (claim, _) = Claim::open(&self.local, source, sealed)?;
+            let (received, _) = ReceivedLinkFrame::open(&self.local, source, sealed)?;
             let has_peers = self.peers.iter().any(Peer::is_up);
             let is_listed = self.peers.iter().any(|it| it.link_from(source).is_some());
-            return claim
+            return received
                 .on_own_id(&mut self.local, has_peers, is_listed)
                 .map(|()| None);
         }
@@ -364,16 +364,18 @@ impl Links {
             node,
             source_address: source.address,
         };
-        let at = peer.link_from(source).ok_or(unlisted);
+        let link = peer.link_from(source).ok_or(unlisted);
         if class == Class::Frame {
-            return peer.on_frame(local, at?, sealed).map(Some);
+            return peer.on_frame(local, link?, sealed).map(Some);
         }
         // For an unlisted sender, report the address rather than the failure to decrypt.
-        let (claim, rest) =
-            Claim::open(local, source, sealed).map_err(|error| at.err().unwrap_or(error))?;
+        let (received, rest) = ReceivedLinkFrame::open(local, source, sealed)
+            .map_err(|error| link.err().unwrap_or(error))?;
         // The peer's hellos keep arriving, but no session comes about, as on a one-way path.
         // Without this event, the history could not tell such a peer from one that is off.
-        if let Some(cause) = at.ok().and_then(|at| peer.links[at].on_claim(local))
+        if let Some(cause) = link
+            .ok()
+            .and_then(|link| peer.links[link].diagnose_unconnected(local))
             && !peer.is_up()
             && peer.session.refused.is_none()
         {
@@ -383,12 +385,12 @@ impl Links {
             });
         }
         let was_up = peer.is_up();
-        let result = peer.on_claim(local, claim, rest);
+        let result = peer.on_link_frame(local, received, rest);
         if !was_up && peer.is_up() {
             self.hurry_hellos();
         }
         self.adopt_key();
-        self.hasten(index);
+        self.schedule_peer(index);
         result.map(|()| None)
     }
 
@@ -510,7 +512,7 @@ impl Links {
         self.local.now = now;
         if let Some(index) = self.index(node) {
             self.peers[index].compare_links(&self.local);
-            self.hasten(index);
+            self.schedule_peer(index);
         }
     }
 
@@ -629,25 +631,25 @@ impl Links {
         let links = self.peers.iter_mut().flat_map(|peer| &mut peer.links);
         links
             .filter(|link| is_genuine && link.is_at(address))
-            .for_each(|link| link.refused = Some(now));
-        let Some(at) = self.find_connected(|link| is_genuine && link.is_at(address)) else {
+            .for_each(|link| link.port_closed_at = Some(now));
+        let Some(found) = self.find_connected(|link| is_genuine && link.is_at(address)) else {
             return self.local.stats.hints_ignored += 1;
         };
         self.local.stats.hints += 1;
-        self.peers[at.peer].session.on_port_closed(now);
+        self.peers[found.peer].session.on_port_closed(now);
     }
 
     /// Handles an MTU report from the local interface: it sends no packet above `mtu` bytes to this
     /// address.
     pub fn handle_interface_mtu(&mut self, now: Instant, address: LinkAddress, mtu: usize) {
-        let Some(at) = self.find_connected(|link| link.is_at(address)) else {
+        let Some(found) = self.find_connected(|link| link.is_at(address)) else {
             return;
         };
-        let peer = &mut self.peers[at.peer];
-        peer.links[at.link].path.on_report(now, mtu);
-        peer.links[at.link].report_path(&mut self.local);
+        let peer = &mut self.peers[found.peer];
+        peer.links[found.link].path.on_report(now, mtu);
+        peer.links[found.link].report_path(&mut self.local);
         peer.report_frame_bytes(&mut self.local);
-        self.hasten(at.peer);
+        self.schedule_peer(found.peer);
     }
 
     /// Handles a report of a router: it drops packets above `mtu` bytes to this address. `quoted`
@@ -940,12 +942,12 @@ impl Links {
     /// Brings the next deadline and the recipients up to date, after any peer may have changed.
     fn schedule(&mut self) {
         self.local.due = Instant::NEVER;
-        (0..self.peers.len()).for_each(|index| self.hasten(index));
+        (0..self.peers.len()).for_each(|index| self.schedule_peer(index));
         self.refresh_recipients();
     }
 
     /// Like `schedule`, when only this peer has changed. The deadline can only become earlier.
-    fn hasten(&mut self, index: usize) {
+    fn schedule_peer(&mut self, index: usize) {
         // A deadline in the past would make `handle_timeout` conclude that this node is lagging.
         let due = self.peers[index].deadline(&self.local).max(self.local.now);
         self.local.due = self.local.due.min(due);

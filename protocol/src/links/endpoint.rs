@@ -64,7 +64,7 @@ pub(super) enum Fault {
     Duplicate,
     Cloned,
     UnrequestedKeys,
-    NarrowPath(LinkId),
+    SmallMtu(LinkId),
 }
 
 /// The hellos in the batch, by their lengths as frames. Hellos of one size are sealed once for all
@@ -191,7 +191,12 @@ impl Endpoint {
     }
 
     /// Queues a hello of `bytes` bytes. Returns its length when sealed.
-    pub(super) fn greet(&mut self, to: LinkAddress, bytes: usize, hellos: &mut Hellos) -> usize {
+    pub(super) fn send_hello(
+        &mut self,
+        to: LinkAddress,
+        bytes: usize,
+        hellos: &mut Hellos,
+    ) -> usize {
         let range = hellos.entry(bytes).or_insert_with(|| {
             let challenge = self.challenges.issue(self.now, bytes > LinkFrame::BYTES);
             let hello = self.frame(Kind::Hello, challenge).encode_padded(bytes);

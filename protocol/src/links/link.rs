@@ -42,12 +42,12 @@ pub(super) struct Link {
     pub(super) traffic: LinkTraffic,
     /// While the link is not connected: how often the peer proved that it is alive, without proof
     /// that the path carries the base size.
-    narrow: u32,
+    small_echoes: u32,
     /// The last of these proofs. A peer that receives nothing keeps echoing the same challenge.
-    narrow_proof: Challenge,
+    last_small_echo: Challenge,
     /// While the link is not connected: since when the peer's frames have arrived without a long
     /// gap, and without a report.
-    greeted: Instant,
+    unanswered_since: Instant,
     /// The result of the last path MTU discovery.
     mtu_found: Option<usize>,
     /// Time at which the link was last connected or disconnected.
@@ -55,7 +55,7 @@ pub(super) struct Link {
     /// When the last authentic datagram arrived, and the last "port unreachable". Only for
     /// administrators.
     heard: Option<Instant>,
-    pub(super) refused: Option<Instant>,
+    pub(super) port_closed_at: Option<Instant>,
 }
 
 /// What a link must know about its peer.
@@ -73,9 +73,9 @@ pub(super) struct Remote {
     pub(super) is_awaited: bool,
 }
 
-/// After this many proofs without one of the base size, the narrow path is reported. On a path that
+/// After this many proofs without one of the base size, the small MTU is reported. On a path that
 /// loses datagrams, a small one sometimes gets through first.
-const NARROW_MIN: u32 = 8;
+const SMALL_ECHOES_MIN: u32 = 8;
 
 /// A link connects within this many heartbeat intervals if both directions work, even if it loses
 /// many packets.
@@ -94,13 +94,13 @@ impl Link {
             stability: Backoff::default(),
             attempts: Attempts::new(now),
             traffic: LinkTraffic::default(),
-            narrow: 0,
-            narrow_proof: Challenge::default(),
-            greeted: now,
+            small_echoes: 0,
+            last_small_echo: Challenge::default(),
+            unanswered_since: now,
             mtu_found: None,
             since: now,
             heard: None,
-            refused: None,
+            port_closed_at: None,
         }
     }
 
@@ -147,7 +147,7 @@ impl Link {
         self.prober.watch(local.now);
         self.estimator.begin();
         self.traffic.ups = self.traffic.ups.saturating_add(1);
-        self.narrow = 0;
+        self.small_echoes = 0;
         self.since = local.now;
         self.report(local);
     }
@@ -250,7 +250,7 @@ impl Link {
 
     /// Sends a hello over a link that is not connected. If the peer has a session over another
     /// link, it is a ping.
-    pub(super) fn greet(&mut self, local: &mut Endpoint, remote: Remote, hellos: &mut Hellos) {
+    pub(super) fn send_hello(&mut self, local: &mut Endpoint, remote: Remote, hellos: &mut Hellos) {
         let is_small = self
             .prober
             .on_hello(local.now, &local.timeouts, &mut local.jitter);
@@ -264,13 +264,13 @@ impl Link {
         } else {
             self.traffic
                 .sent_pings
-                .count(1, local.greet(self.to, bytes, hellos));
+                .count(1, local.send_hello(self.to, bytes, hellos));
         }
     }
 
     /// Sends a heartbeat. Every fifth one is as large as the path carries. While answers of the
     /// base size are missing, a second ping of that size is sent each time.
-    pub(super) fn beat(&mut self, local: &mut Endpoint, remote: Remote, pace: Pace) {
+    pub(super) fn send_heartbeat(&mut self, local: &mut Endpoint, remote: Remote, pace: Pace) {
         let Some(health) = &self.health else { return };
         // On a link that loses many packets, silence is often chance, and more pings end it sooner.
         let silent_for = if self.estimator.loses_many() {
@@ -358,7 +358,7 @@ impl Link {
             .as_ref()
             .map(Health::challenge)
             .unwrap_or_default();
-        self.say(
+        self.send(
             local,
             remote,
             Kind::Ping(Echo { session, challenge }),
@@ -368,7 +368,7 @@ impl Link {
 
     /// Sends a link frame with a new challenge, padded to `bytes` bytes. Only pings may exceed the
     /// base size.
-    pub(super) fn say(&mut self, local: &mut Endpoint, remote: Remote, kind: Kind, bytes: usize) {
+    pub(super) fn send(&mut self, local: &mut Endpoint, remote: Remote, kind: Kind, bytes: usize) {
         if local.is_stopped {
             return;
         }
@@ -403,7 +403,7 @@ impl Link {
 
     /// Records an authentic link frame, with or without a session. If they keep arriving and the
     /// link does not connect, it returns the reason from time to time.
-    pub(super) fn on_claim(&mut self, local: &Endpoint) -> Option<DownCause> {
+    pub(super) fn diagnose_unconnected(&mut self, local: &Endpoint) -> Option<DownCause> {
         let now = local.now;
         // The echo may only be late, on a path that a long peer timeout was chosen for.
         let long = (local.timeouts.heartbeat * UNANSWERED_HEARTBEATS)
@@ -416,16 +416,16 @@ impl Link {
             || self.is_connected()
             || local.timeouts.is_behind()
         {
-            self.greeted = now;
+            self.unanswered_since = now;
         }
-        if now.since(self.greeted) < long {
+        if now.since(self.unanswered_since) < long {
             return None;
         }
-        self.greeted = now;
-        match self.narrow {
+        self.unanswered_since = now;
+        match self.small_echoes {
             // The peer has echoed none of our challenges, so it receives nothing.
             0 => Some(DownCause::OneWay),
-            NARROW_MIN.. => Some(DownCause::BaseSizeLost),
+            SMALL_ECHOES_MIN.. => Some(DownCause::BaseSizeLost),
             _ => None,
         }
     }
@@ -437,9 +437,9 @@ impl Link {
             return;
         };
         health.hear(local.now);
-        // Restart the wait of `on_claim`. Otherwise a last ping that arrives after the peer's crash
+        // Restart the wait of `diagnose_unconnected`. Otherwise a last ping that arrives after the peer's crash
         // notice would be reported as a one-way path.
-        self.greeted = local.now;
+        self.unanswered_since = local.now;
         if self.prober.end_silence() {
             local.due = local.due.min(local.now);
         }
@@ -470,15 +470,17 @@ impl Link {
 
     /// The peer has echoed `proof`, but that does not show that datagrams of the base size pass
     /// over this link.
-    pub(super) fn on_narrow(&mut self, local: &mut Endpoint, proof: Challenge) {
+    pub(super) fn on_small_echo(&mut self, local: &mut Endpoint, proof: Challenge) {
         // Count each echo once: a peer that receives nothing repeats its last one, and that is no
         // MTU problem. While this node lags, a larger answer may still be waiting in the socket.
-        if proof > self.narrow_proof && !local.timeouts.is_behind() {
-            self.narrow_proof = proof;
-            self.narrow = self.narrow.saturating_add(1);
+        if proof > self.last_small_echo && !local.timeouts.is_behind() {
+            self.last_small_echo = proof;
+            self.small_echoes = self.small_echoes.saturating_add(1);
         }
         self.hurry(local);
-        if self.narrow >= NARROW_MIN && local.may_report(self.node, Fault::NarrowPath(self.id())) {
+        if self.small_echoes >= SMALL_ECHOES_MIN
+            && local.may_report(self.node, Fault::SmallMtu(self.id()))
+        {
             let address = self.to.address;
             tracing::warn!(
                 node = %self.node, link = %self.id(), %address,
@@ -584,7 +586,7 @@ impl Link {
             since: self.since,
             heard: self.heard,
             is_lossy: self.estimator.is_lossy(),
-            refused: self.refused,
+            refused: self.port_closed_at,
             srtt: self.health.as_ref().and_then(Health::rtt),
             quality: self.estimator.quality(),
             lost_from_percent: self.estimator.lost_from(),

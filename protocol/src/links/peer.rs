@@ -13,7 +13,7 @@ use super::{
     link::{Link, Remote},
     prober::{Check, Pace},
     selection::{Selection, set_of},
-    session::{Claim, Contest, Session},
+    session::{Contest, ReceivedLinkFrame, Session},
     stats::PeerStatus,
 };
 use crate::{
@@ -124,52 +124,52 @@ impl Peer {
             self.end_contest(local);
             self.end_comparison(local, pace);
         }
-        for at in 0..self.links.len() {
-            let expiry = self.links[at].expiry(local, remote);
+        for link_index in 0..self.links.len() {
+            let expiry = self.links[link_index].expiry(local, remote);
             if expiry.at <= local.now {
                 let cause = match expiry.cause {
                     DownCause::Silent if self.session.is_port_closed() => DownCause::Unreachable,
                     cause => cause,
                 };
-                self.disconnect(local, at, cause);
+                self.disconnect(local, link_index, cause);
             }
         }
-        for at in 0..self.links.len() {
+        for link_index in 0..self.links.len() {
             let remote = self.remote(local);
-            let link = &mut self.links[at];
+            let link = &mut self.links[link_index];
             link.probe_path(local, remote);
             if link.probe_due(remote) > local.now {
                 continue;
             }
-            if self.has_failed_alone(local, at) {
-                self.disconnect(local, at, DownCause::Silent);
+            if self.has_failed_alone(local, link_index) {
+                self.disconnect(local, link_index, DownCause::Silent);
             }
-            let ping = local.timeouts.ping(self.links[at].id());
+            let ping = local.timeouts.ping(self.links[link_index].id());
             let pace = if self.links.len() > 1 {
                 pace.at_least_every(ping.idle_max())
             } else {
                 pace
             };
-            let link = &mut self.links[at];
+            let link = &mut self.links[link_index];
             if link.is_connected() {
-                link.beat(local, remote, pace);
+                link.send_heartbeat(local, remote, pace);
                 link.probe_path(local, remote);
-                self.evaluate(local, at);
+                self.evaluate(local, link_index);
                 // A link may have been good, or poor, for long enough now.
                 self.select(local);
             } else {
-                link.greet(local, remote, hellos);
+                link.send_hello(local, remote, hellos);
             }
         }
         self.report_frame_bytes(local);
         self.request_keys(local);
     }
 
-    /// A heartbeat is due on link `at`. Returns whether its pings have been unanswered for too long
+    /// A heartbeat is due on this link. Returns whether its pings have been unanswered for too long
     /// while another link has worked. Any other time does not count, because the links of a peer
     /// that was silent come back one after the other.
-    fn has_failed_alone(&mut self, local: &mut Endpoint, at: usize) -> bool {
-        if !self.links[at]
+    fn has_failed_alone(&mut self, local: &mut Endpoint, link_index: usize) -> bool {
+        if !self.links[link_index]
             .health
             .as_ref()
             .is_some_and(Health::misses_ping)
@@ -178,9 +178,9 @@ impl Peer {
         }
         let remote = self.remote(local);
         let mut witness = None;
-        for (index, other) in self.links.iter_mut().enumerate() {
+        for (other_index, other) in self.links.iter_mut().enumerate() {
             if let Some(health) = &other.health
-                && index != at
+                && other_index != link_index
                 && health.is_responsive(local.now)
             {
                 witness = Some(health.echoed());
@@ -190,14 +190,14 @@ impl Peer {
                 break;
             }
         }
-        self.links[at].on_outlived(local, witness)
+        self.links[link_index].on_outlived(local, witness)
     }
 
-    /// Opens a frame of the ring that has come over link `at`.
+    /// Opens a frame of the ring that has come over this link.
     pub(super) fn on_frame<'d>(
         &mut self,
         local: &mut Endpoint,
-        at: usize,
+        link_index: usize,
         sealed: Sealed<'d>,
     ) -> Result<Opened<'d>, DatagramError> {
         let datagram_bytes = sealed.datagram_bytes();
@@ -206,8 +206,8 @@ impl Peer {
             .member()
             .ok_or(DatagramError::Unproven { node: self.node })?;
         let frame = self.session.open(local, sealed)?;
-        self.links[at].hear(local);
-        self.links[at]
+        self.links[link_index].hear(local);
+        self.links[link_index]
             .traffic
             .received_frames
             .count(1, datagram_bytes);
@@ -216,55 +216,55 @@ impl Peer {
 
     /// Handles an authentic link frame that names this peer as its sender. `rest` follows its
     /// fields.
-    pub(super) fn on_claim(
+    pub(super) fn on_link_frame(
         &mut self,
         local: &mut Endpoint,
-        claim: Claim,
+        received: ReceivedLinkFrame,
         rest: &[u8],
     ) -> Result<(), DatagramError> {
-        let Some(at) = self.link_from(claim.source) else {
-            self.on_unlisted(local, claim);
+        let Some(link_index) = self.link_from(received.source) else {
+            self.on_unlisted(local, received);
             return Err(DatagramError::UnlistedSource {
                 node: self.node,
-                source_address: claim.source.address,
+                source_address: received.source.address,
             });
         };
-        if claim.frame.kind == Kind::Crashed {
-            self.session.accept_crash_notice(&claim)?;
+        if received.frame.kind == Kind::Crashed {
+            self.session.accept_crash_notice(&received)?;
             self.end_session(local, DownCause::Crashed);
             return Ok(());
         }
         // Answer to the configured port. The source port is not authenticated: see `Link::is_from`.
-        let claim = Claim {
-            source: self.links[at].to,
-            ..claim
+        let received = ReceivedLinkFrame {
+            source: self.links[link_index].to,
+            ..received
         };
-        if self.session.member() == Some(claim.member) {
-            self.on_proven(local, at, &claim, rest)
+        if self.session.member() == Some(received.member) {
+            self.on_proven(local, link_index, &received, rest)
         } else {
-            self.on_unproven(local, at, claim)
+            self.on_unproven(local, link_index, received)
         }
     }
 
-    /// Handles a link frame of the proven session that has come over link `at`.
+    /// Handles a link frame of the proven session that has come over this link.
     fn on_proven(
         &mut self,
         local: &mut Endpoint,
-        at: usize,
-        claim: &Claim,
+        link_index: usize,
+        received: &ReceivedLinkFrame,
         rest: &[u8],
     ) -> Result<(), DatagramError> {
-        self.session.accept(local.now, claim)?;
+        self.session.accept(local.now, received)?;
         local
             .keyring
-            .on_used(local.now, self.node, claim.cluster_key);
-        self.links[at].hear(local);
-        let is_valid = match claim.frame.kind {
+            .on_used(local.now, self.node, received.cluster_key);
+        self.links[link_index].hear(local);
+        let is_valid = match received.frame.kind {
             Kind::KeyRequest => {
-                key_exchange::grant(&mut local.keyring, [claim.member, local.me], rest)
+                key_exchange::grant(&mut local.keyring, [received.member, local.me], rest)
                     .map(|grant| {
-                        let kind = Kind::KeyGrant(key_exchange::request_id(claim.member, rest));
-                        local.post_handshake(self.node, claim.source, kind, &grant);
+                        let kind = Kind::KeyGrant(key_exchange::request_id(received.member, rest));
+                        local.post_handshake(self.node, received.source, kind, &grant);
                     })
                     .is_some()
             }
@@ -277,7 +277,7 @@ impl Peer {
                     .as_mut()
                     .is_some_and(|opener| exchange.on_grant(local, opener, rest))
             }
-            _ => self.on_heartbeat(local, at, claim),
+            _ => self.on_heartbeat(local, link_index, received),
         };
         self.session.report_up(local);
         self.request_keys(local);
@@ -340,9 +340,14 @@ impl Peer {
 
     /// Handles a link frame of the proven session that is no part of a handshake. Returns `false`
     /// if it is stale.
-    fn on_heartbeat(&mut self, local: &mut Endpoint, at: usize, claim: &Claim) -> bool {
-        let Claim { frame, bytes, .. } = *claim;
-        let link = &mut self.links[at];
+    fn on_heartbeat(
+        &mut self,
+        local: &mut Endpoint,
+        link_index: usize,
+        received: &ReceivedLinkFrame,
+    ) -> bool {
+        let ReceivedLinkFrame { frame, bytes, .. } = *received;
+        let link = &mut self.links[link_index];
         let base = local.base_bytes(link.to.address);
         let counter = match frame.kind {
             Kind::Pong(_) => &mut link.traffic.received_pongs,
@@ -352,13 +357,15 @@ impl Peer {
         counter.count(1, bytes + OVERHEAD_BYTES);
         local.detect_clone(&frame);
         let proof = local.proof(&frame, Challenge(0));
-        self.on_link_frame(local, at, &frame, proof, bytes >= base);
+        self.learn_from(local, link_index, &frame, proof, bytes >= base);
         match (frame.kind, proof) {
             (Kind::Hello | Kind::Ping(_) | Kind::Probe(_), _) => {
-                self.say(local, at, Kind::Pong(claim.echo()), bytes);
+                self.send(local, link_index, Kind::Pong(received.echo()), bytes);
             }
             (Kind::Pong(_), Some(_)) => {}
-            (Kind::Refused(_), Some(_)) => local.stop(LinkEvent::Refused { by: claim.member }),
+            (Kind::Refused(_), Some(_)) => local.stop(LinkEvent::Refused {
+                by: received.member,
+            }),
             _ => return false,
         }
         true
@@ -366,20 +373,20 @@ impl Peer {
 
     /// Learns from a link frame of the proven session. `proof`: its fresh echo. `is_base`: it has
     /// at least the base size.
-    fn on_link_frame(
+    fn learn_from(
         &mut self,
         local: &mut Endpoint,
-        at: usize,
+        link_index: usize,
         frame: &LinkFrame,
         proof: Option<Challenge>,
         is_base: bool,
     ) {
-        self.links[at].estimator.on_frame(frame.tally);
-        let has_changed = self.evaluate(local, at);
+        self.links[link_index].estimator.on_frame(frame.tally);
+        let has_changed = self.evaluate(local, link_index);
         if self.selection.set_avoided(frame.avoided) || has_changed {
             self.select(local);
         }
-        let link = &mut self.links[at];
+        let link = &mut self.links[link_index];
         link.on_frame(local.now, frame, proof, is_base);
         let Some(proof) = proof else { return };
         if let Kind::Pong(_) = frame.kind {
@@ -391,66 +398,72 @@ impl Peer {
             self.report_frame_bytes(local);
             // If a second incarnation is contending, this echo shows that the first is still alive.
             // So they are two machines with one node id, and not a restart.
-            if let Some((claim, incumbent)) = self.session.on_echo(proof).zip(self.session.member())
+            if let Some((received, incumbent)) =
+                self.session.on_echo(proof).zip(self.session.member())
             {
-                claim.refuse(local, incumbent);
+                received.refuse(local, incumbent);
             }
         } else if is_base && proof.is_base() {
-            self.connect(local, at, proof, frame.challenge);
+            self.connect(local, link_index, proof, frame.challenge);
             if let Kind::Pong(_) = frame.kind {
-                self.prove(local, at);
+                self.send_proof(local, link_index);
             }
         } else {
-            link.on_narrow(local, proof);
+            link.on_small_echo(local, proof);
         }
     }
 
-    /// Handles a link frame that has come over link `at`, but belongs to a session that is not
+    /// Handles a link frame that has come over this link, but belongs to a session that is not
     /// proven.
     fn on_unproven(
         &mut self,
         local: &mut Endpoint,
-        at: usize,
-        claim: Claim,
+        link_index: usize,
+        received: ReceivedLinkFrame,
     ) -> Result<(), DatagramError> {
         let node = self.node;
-        let link = &mut self.links[at];
-        let proof = local.proof(&claim.frame, self.session.floor);
-        let asks = matches!(claim.frame.kind, Kind::Hello | Kind::Ping(_));
+        let link = &mut self.links[link_index];
+        let proof = local.proof(&received.frame, self.session.floor);
+        let asks = matches!(received.frame.kind, Kind::Hello | Kind::Ping(_));
         link.attempts.admit(
             local.now,
-            claim.member,
-            claim.number,
+            received.member,
+            received.number,
             asks && proof.is_none(),
         )?;
-        local.keyring.on_used(local.now, node, claim.cluster_key);
+        local.keyring.on_used(local.now, node, received.cluster_key);
         if self.session.refused.is_none() {
             link.hurry(local);
         }
-        self.check_numbers(local, at, &claim, proof.is_some())?;
+        self.check_numbers(local, link_index, &received, proof.is_some())?;
         if proof.is_some() {
             self.session
-                .check_versions(local.now, local.versions, &claim)?;
-        } else if self.session.is_address_taken(local.now, claim.member.boot) {
+                .check_versions(local.now, local.versions, &received)?;
+        } else if self
+            .session
+            .is_address_taken(local.now, received.member.boot)
+        {
             local.events.push_back(LinkEvent::AddressTaken { node });
         }
-        let echo = claim.echo();
-        let bytes = claim.bytes;
+        let echo = received.echo();
+        let bytes = received.bytes;
         // With a proof, the sender has echoed a fresh challenge, and so is alive. Without one, the
         // frame may be a replay, and only gets a challenge to echo.
-        match (claim.frame.kind, proof) {
+        match (received.frame.kind, proof) {
             (_, None) if !asks => return Err(DatagramError::Stale { node }),
-            (Kind::Refused(_), Some(_)) => local.stop(LinkEvent::Refused { by: claim.member }),
-            (Kind::Probe(_), Some(_)) => self.say(local, at, Kind::Pong(echo), bytes),
+            (Kind::Refused(_), Some(_)) => local.stop(LinkEvent::Refused {
+                by: received.member,
+            }),
+            (Kind::Probe(_), Some(_)) => self.send(local, link_index, Kind::Pong(echo), bytes),
             // Another incarnation has the session. This is a restart or a duplicate node id.
-            (_, Some(_)) if self.is_up() => self.contend(local, claim),
-            (_, None) if self.is_up() => self.say(local, at, Kind::Probe(echo), bytes),
-            (_, None) => self.say(local, at, Kind::Pong(echo), bytes),
+            (_, Some(_)) if self.is_up() => self.contend(local, received),
+            (_, None) if self.is_up() => self.send(local, link_index, Kind::Probe(echo), bytes),
+            (_, None) => self.send(local, link_index, Kind::Pong(echo), bytes),
             (kind, Some(proof)) => {
-                if !self.accept(local, at, &claim, proof) {
-                    self.links[at].on_narrow(local, proof);
+                if !self.accept(local, link_index, &received, proof) {
+                    self.links[link_index].on_small_echo(local, proof);
                     if !matches!(kind, Kind::Pong(_)) {
-                        self.say(local, at, Kind::Pong(echo), bytes);
+                        self.send(local, link_index, Kind::Pong(echo), bytes);
                     }
                 }
             }
@@ -458,20 +471,22 @@ impl Peer {
         Ok(())
     }
 
-    /// Checks that a claim does not use the packet numbers of a session that has ended. If its
+    /// Checks that a frame does not use the packet numbers of a session that has ended. If its
     /// sender is alive, it learns that it is a clone.
     fn check_numbers(
         &mut self,
         local: &mut Endpoint,
-        at: usize,
-        claim: &Claim,
+        link_index: usize,
+        received: &ReceivedLinkFrame,
         is_alive: bool,
     ) -> Result<(), DatagramError> {
-        local.detect_clone(&claim.frame);
+        local.detect_clone(&received.frame);
         let node = self.node;
-        let session = claim.member.boot;
-        let number = claim.number;
-        if !self.links[at].attempts.has_used(session, number) || !is_alive || !local.is_protected()
+        let session = received.member.boot;
+        let number = received.number;
+        if !self.links[link_index].attempts.has_used(session, number)
+            || !is_alive
+            || !local.is_protected()
         {
             // The usual answer follows. Only a sender that is alive can echo it.
             return Ok(());
@@ -482,14 +497,14 @@ impl Peer {
                 "the node's VM was restored from a snapshot or cloned: its daemon must restart"
             );
         }
-        self.say(
+        self.send(
             local,
-            at,
+            link_index,
             Kind::Pong(Echo {
                 session,
                 challenge: NEVER,
             }),
-            claim.bytes,
+            received.bytes,
         );
         Err(DatagramError::Open {
             node,
@@ -500,28 +515,30 @@ impl Peer {
     /// Handles a datagram that claims to be from this peer, but comes from another address. It is
     /// always dropped. But a second incarnation of a peer that is up may receive a refusal, so that
     /// its administrator learns the cause.
-    fn on_unlisted(&mut self, local: &mut Endpoint, claim: Claim) {
+    fn on_unlisted(&mut self, local: &mut Endpoint, received: ReceivedLinkFrame) {
         if self
             .session
             .boot()
-            .is_none_or(|boot| boot == claim.member.boot)
+            .is_none_or(|boot| boot == received.member.boot)
         {
             return;
         }
         match (
-            claim.frame.kind,
-            local.proof(&claim.frame, self.session.floor),
+            received.frame.kind,
+            local.proof(&received.frame, self.session.floor),
         ) {
-            (Kind::Hello | Kind::Ping(_) | Kind::Pong(_), Some(_)) => self.contend(local, claim),
-            (Kind::Hello | Kind::Ping(_), None) => claim.answer(local, Kind::Probe(claim.echo())),
+            (Kind::Hello | Kind::Ping(_) | Kind::Pong(_), Some(_)) => self.contend(local, received),
+            (Kind::Hello | Kind::Ping(_), None) => {
+                received.answer(local, Kind::Probe(received.echo()))
+            }
             _ => {}
         }
     }
 
     /// A second incarnation has proven that it is alive. Checks whether the incumbent is alive,
     /// too.
-    fn contend(&mut self, local: &Endpoint, claim: Claim) {
-        if self.session.contend(local, claim) {
+    fn contend(&mut self, local: &Endpoint, received: ReceivedLinkFrame) {
+        if self.session.contend(local, received) {
             self.begin_check(Check::quick(
                 local.now,
                 local.challenges.next(),
@@ -533,12 +550,12 @@ impl Peer {
     /// The incumbent has not answered. The new incarnation replaces it, provided that it sends from
     /// a configured address.
     fn end_contest(&mut self, local: &mut Endpoint) {
-        let Some(Contest { claim, after }) = self.session.contest.take() else {
+        let Some(Contest { received, after }) = self.session.contest.take() else {
             return;
         };
-        if let Some(at) = self.link_from(claim.source) {
+        if let Some(link_index) = self.link_from(received.source) {
             self.end_session(local, DownCause::Replaced);
-            self.accept(local, at, &claim, after);
+            self.accept(local, link_index, &received, after);
         }
     }
 
@@ -599,57 +616,74 @@ impl Peer {
             .unwrap_or_default()
     }
 
-    /// Starts the session of a claim, if the echo of `proof` shows that datagrams of the base size
+    /// Starts the session of a frame, if the echo of `proof` shows that datagrams of the base size
     /// pass in both directions.
-    fn accept(&mut self, local: &mut Endpoint, at: usize, claim: &Claim, proof: Challenge) -> bool {
-        if !proof.is_base() || claim.bytes < local.base_bytes(claim.source.address) {
+    fn accept(
+        &mut self,
+        local: &mut Endpoint,
+        link_index: usize,
+        received: &ReceivedLinkFrame,
+        proof: Challenge,
+    ) -> bool {
+        if !proof.is_base() || received.bytes < local.base_bytes(received.source.address) {
             return false;
         }
-        self.session.begin(local, claim);
+        self.session.begin(local, received);
         // The ring must know the size of frames before it sends any.
-        self.connect(local, at, proof, claim.frame.challenge);
+        self.connect(local, link_index, proof, received.frame.challenge);
         self.session.report_up(local);
         // A ping and a pong both prove this node to the peer. A ping also measures the round trip.
-        match claim.frame.kind {
-            Kind::Ping(_) => self.say(local, at, Kind::Pong(claim.echo()), claim.bytes),
-            _ => self.prove(local, at),
+        match received.frame.kind {
+            Kind::Ping(_) => self.send(
+                local,
+                link_index,
+                Kind::Pong(received.echo()),
+                received.bytes,
+            ),
+            _ => self.send_proof(local, link_index),
         }
         self.request_keys(local);
         true
     }
 
-    fn connect(&mut self, local: &mut Endpoint, at: usize, proof: Challenge, challenge: Challenge) {
-        self.links[at].connect(local, proof, challenge);
+    fn connect(
+        &mut self,
+        local: &mut Endpoint,
+        link_index: usize,
+        proof: Challenge,
+        challenge: Challenge,
+    ) {
+        self.links[link_index].connect(local, proof, challenge);
         // The new link has missed the pings of a running comparison, and would be marked as poor.
         self.selection.cancel_comparison();
         self.select(local);
     }
 
     /// Sends the ping that proves a link to the peer.
-    fn prove(&mut self, local: &mut Endpoint, at: usize) {
+    fn send_proof(&mut self, local: &mut Endpoint, link_index: usize) {
         let remote = self.remote(local);
-        let bytes = local.base_bytes(self.links[at].to.address);
-        self.links[at].ping(local, remote, bytes);
+        let bytes = local.base_bytes(self.links[link_index].to.address);
+        self.links[link_index].ping(local, remote, bytes);
     }
 
-    fn say(&mut self, local: &mut Endpoint, at: usize, kind: Kind, bytes: usize) {
+    fn send(&mut self, local: &mut Endpoint, link_index: usize, kind: Kind, bytes: usize) {
         let remote = self.remote(local);
-        self.links[at].say(local, remote, kind, bytes);
+        self.links[link_index].send(local, remote, kind, bytes);
     }
 
     /// Disconnects a link. If it was the last one, the session ends.
-    fn disconnect(&mut self, local: &mut Endpoint, at: usize, cause: DownCause) {
-        if !self.links[at].is_connected() {
+    fn disconnect(&mut self, local: &mut Endpoint, link_index: usize, cause: DownCause) {
+        if !self.links[link_index].is_connected() {
             return;
         }
         if self.connected().count() == 1 {
             return self.end_session(local, cause);
         }
         tracing::debug!(
-            node = %self.node, link = %self.links[at].id(), ?cause,
+            node = %self.node, link = %self.links[link_index].id(), ?cause,
             "link contact ended"
         );
-        self.links[at].disconnect(local);
+        self.links[link_index].disconnect(local);
         self.select(local);
     }
 
@@ -666,9 +700,9 @@ impl Peer {
         self.session.report_down(local, opener.member(), cause);
     }
 
-    fn evaluate(&mut self, local: &mut Endpoint, at: usize) -> bool {
+    fn evaluate(&mut self, local: &mut Endpoint, link_index: usize) -> bool {
         let has_others = self.connected().count() > 1;
-        self.links[at].evaluate(local, has_others)
+        self.links[link_index].evaluate(local, has_others)
     }
 
     fn select(&mut self, local: &mut Endpoint) {
@@ -741,10 +775,10 @@ impl Peer {
 
     /// Gives the peer these links. Those with the same number and address stay as they are.
     pub(super) fn change_links(&mut self, local: &mut Endpoint, addresses: &Addresses) {
-        for at in 0..self.links.len() {
-            let link = &mut self.links[at];
+        for link_index in 0..self.links.len() {
+            let link = &mut self.links[link_index];
             match addresses.on(link.id()) {
-                None => self.disconnect(local, at, DownCause::Reconfigured),
+                None => self.disconnect(local, link_index, DownCause::Reconfigured),
                 Some(address) if address != link.to.address => link.move_to(local, address),
                 Some(_) => {}
             }

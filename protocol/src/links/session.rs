@@ -67,8 +67,8 @@ struct ClosedPort {
 /// a restart it is silent, and the new one replaces it. If it answers, the new one is refused.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Contest {
-    /// The latest claim of the new incarnation.
-    pub(super) claim: Claim,
+    /// The latest frame of the new incarnation.
+    pub(super) received: ReceivedLinkFrame,
     /// An echo of this challenge or of a later one proves that the old incarnation is alive.
     pub(super) after: Challenge,
 }
@@ -76,7 +76,7 @@ pub(super) struct Contest {
 /// An authentic link frame. Unless its session is proven, it may be a replay, or come from a second
 /// node with the same node id.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Claim {
+pub(super) struct ReceivedLinkFrame {
     pub(super) member: Member,
     /// The address to which answers go. Only over a configured link can it replace a session.
     pub(super) source: LinkAddress,
@@ -157,29 +157,34 @@ impl Session {
     }
 
     /// Checks that a link frame of the proven session is no replay.
-    pub(super) fn accept(&mut self, now: Instant, claim: &Claim) -> Result<(), DatagramError> {
-        let node = claim.member.node;
+    pub(super) fn accept(
+        &mut self,
+        now: Instant,
+        received: &ReceivedLinkFrame,
+    ) -> Result<(), DatagramError> {
+        let node = received.member.node;
         let opener = self
             .opener
             .as_mut()
             .ok_or(DatagramError::Unproven { node })?;
         opener
-            .accept(claim.number)
+            .accept(received.number)
             .map_err(|cause| DatagramError::Open { node, cause })?;
-        self.exchange.on_announced(now, opener, claim.announced());
+        self.exchange
+            .on_announced(now, opener, received.announced());
         Ok(())
     }
 
-    /// Starts the session of the claim's sender.
-    pub(super) fn begin(&mut self, local: &Endpoint, claim: &Claim) {
+    /// Starts the session of the frame's sender.
+    pub(super) fn begin(&mut self, local: &Endpoint, received: &ReceivedLinkFrame) {
         let keys = (!local.is_protected()).then(SenderKeys::cleartext);
         if keys.is_none() {
-            self.exchange = KeyExchange::new(local.now, claim.announced());
+            self.exchange = KeyExchange::new(local.now, received.announced());
         }
-        self.opener = Some(Opener::after(claim.member, claim.number, keys));
+        self.opener = Some(Opener::after(received.member, received.number, keys));
         self.contest = None;
         tracing::debug!(
-            node = %claim.member.node, session = %claim.member.boot,
+            node = %received.member.node, session = %received.member.boot,
             "session accepted"
         );
     }
@@ -212,30 +217,30 @@ impl Session {
     }
 
     /// A second incarnation has proven that it is alive. Returns whether a contest begins.
-    pub(super) fn contend(&mut self, local: &Endpoint, claim: Claim) -> bool {
-        let Some(Contest { claim: last, .. }) = &mut self.contest else {
+    pub(super) fn contend(&mut self, local: &Endpoint, received: ReceivedLinkFrame) -> bool {
+        let Some(Contest { received: last, .. }) = &mut self.contest else {
             self.contest = Some(Contest {
-                claim,
+                received,
                 after: local.challenges.next(),
             });
             return true;
         };
         // One contest at a time is enough, because a third incarnation soon tries again.
-        if last.member == claim.member && last.number < claim.number {
-            *last = claim;
+        if last.member == received.member && last.number < received.number {
+            *last = received;
         }
         false
     }
 
-    /// The proven incarnation has echoed `proof`. Returns the claim that must be refused therefore,
+    /// The proven incarnation has echoed `proof`. Returns the frame that must be refused therefore,
     /// if there is one.
-    pub(super) fn on_echo(&mut self, proof: Challenge) -> Option<Claim> {
+    pub(super) fn on_echo(&mut self, proof: Challenge) -> Option<ReceivedLinkFrame> {
         // An answer to an older ping proves nothing: it was in flight when "port unreachable"
         // arrived.
         self.unreachable.take_if(|port| proof.issued() >= port.at);
         self.contest
             .take_if(|contest| proof >= contest.after)
-            .map(|contest| contest.claim)
+            .map(|contest| contest.received)
     }
 
     /// Checks that this node speaks a version of a peer that has proven that it is alive.
@@ -243,16 +248,16 @@ impl Session {
         &mut self,
         now: Instant,
         ours: Versions,
-        claim: &Claim,
+        received: &ReceivedLinkFrame,
     ) -> Result<(), DatagramError> {
-        let theirs = claim.frame.versions;
+        let theirs = received.frame.versions;
         if ours.meet(theirs) {
             self.refused = None;
             return Ok(());
         }
         self.refused = Some(VersionRefusal { theirs, at: now });
         Err(DatagramError::OtherVersion {
-            node: claim.member.node,
+            node: received.member.node,
             ours,
             theirs,
         })
@@ -280,9 +285,12 @@ impl Session {
     }
 
     /// Checks that a crash notice is new, and comes from the proven incarnation.
-    pub(super) fn accept_crash_notice(&mut self, claim: &Claim) -> Result<(), DatagramError> {
-        let Member { node, boot } = claim.member;
-        let number = claim.number;
+    pub(super) fn accept_crash_notice(
+        &mut self,
+        received: &ReceivedLinkFrame,
+    ) -> Result<(), DatagramError> {
+        let Member { node, boot } = received.member;
+        let number = received.number;
         if let Some(used) = self.crash_notice
             && used.contains(boot, number)
         {
@@ -302,7 +310,7 @@ impl Session {
     }
 }
 
-impl Claim {
+impl ReceivedLinkFrame {
     /// Opens a link frame. Also returns what follows its fields.
     pub(super) fn open<'d>(
         local: &Endpoint,
@@ -314,7 +322,7 @@ impl Claim {
         let text = local.keyring.open(sealed)?;
         let frame =
             LinkFrame::decode(text).map_err(|cause| DatagramError::LinkFrame { node, cause })?;
-        let claim = Self {
+        let received = Self {
             member: header.member(),
             source,
             number: header.number,
@@ -322,7 +330,7 @@ impl Claim {
             frame,
             bytes: text.len(),
         };
-        Ok((claim, &text[LinkFrame::BYTES..]))
+        Ok((received, &text[LinkFrame::BYTES..]))
     }
 
     const fn announced(&self) -> AnnouncedKey {
@@ -340,8 +348,8 @@ impl Claim {
         }
     }
 
-    /// Answers a claim that has come over no configured link. The answer is not larger than the
-    /// claim. All such answers share one rate limit.
+    /// Answers a frame that has come over no configured link. The answer is not larger than the
+    /// frame. All such answers share one rate limit.
     pub(super) fn answer(&self, local: &mut Endpoint, kind: Kind) {
         if !local.is_stopped && local.unknown_senders.take(local.now) {
             let base = local.base_bytes(self.source.address);
@@ -367,8 +375,8 @@ impl Claim {
         }
     }
 
-    /// Handles a claim to this node's own id. Of two nodes with one id, the one that has peers
-    /// stays. `is_listed`: the claim comes from the address of a peer. No other can stop this node.
+    /// Handles a frame with this node's own id. Of two nodes with one id, the one that has peers
+    /// stays. `is_listed`: the frame comes from the address of a peer. No other can stop this node.
     pub(super) fn on_own_id(
         &self,
         local: &mut Endpoint,

@@ -21,7 +21,7 @@ fn a_path_that_loses_datagrams_of_the_base_size_makes_no_session() {
         assert!(
             world
                 .host(boot)
-                .has_logged(peer, Fault::NarrowPath(LinkId::new(0).unwrap())),
+                .has_logged(peer, Fault::SmallMtu(LinkId::new(0).unwrap())),
             "a warning was logged"
         );
     }
