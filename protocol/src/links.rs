@@ -133,6 +133,12 @@ pub enum Routing {
     Relayed,
 }
 
+impl Routing {
+    const fn uses_all_links(self) -> bool {
+        matches!(self, Self::Redundant | Self::Retransmitted)
+    }
+}
+
 /// The authenticated content of a datagram.
 #[derive(Clone, Copy, Debug)]
 pub struct Opened<'a> {
@@ -426,7 +432,7 @@ impl Links {
         let frame = self.peers[index].session.open(&self.local, sealed);
         match copy {
             Some((next, range)) if frame.is_ok() => {
-                self.peers[next].queue(&mut self.local, &range, false);
+                self.peers[next].queue(&mut self.local, &range, Routing::Relayed);
             }
             Some((_, range)) => self.local.batch.buffer().take_back(&range),
             None => {}
@@ -467,7 +473,6 @@ impl Links {
             return self.local.stats.unreachable += 1;
         }
         let first = self.local.batch.transmits().len();
-        let is_redundant = matches!(routing, Routing::Redundant | Routing::Retransmitted);
         if let Some(index) = index {
             let peer = &mut self.peers[index];
             let range = self
@@ -475,7 +480,7 @@ impl Links {
                 .batch
                 .buffer()
                 .lay_out(Class::Frame, Some(peer.node), frame);
-            peer.queue(&mut self.local, &range, is_redundant);
+            peer.queue(&mut self.local, &range, routing);
             if routing == Routing::Retransmitted {
                 self.compare(now, self.peers[index].node);
             }
@@ -483,24 +488,24 @@ impl Links {
             && let Some(next) = self.next_member()
         {
             let range = self.local.batch.buffer().lay_out_relayed(frame);
-            self.peers[next].queue(&mut self.local, &range, false);
+            self.peers[next].queue(&mut self.local, &range, Routing::Relayed);
         } else {
-            self.send_to_all(frame, is_redundant);
+            self.send_to_all(frame, routing);
         }
-        if is_redundant || routing == Routing::Alone {
+        if routing.uses_all_links() || routing == Routing::Alone {
             self.local.batch.mark_alone(first);
         }
     }
 
-    fn send_to_all(&mut self, frame: &[u8], is_redundant: bool) {
+    fn send_to_all(&mut self, frame: &[u8], routing: Routing) {
         let range = self.local.batch.buffer().lay_out(Class::Frame, None, frame);
         self.local.queue(Recipients::All, &range);
-        if is_redundant && self.has_spares() {
+        if routing.uses_all_links() && self.has_spares() {
             self.local.queue(Recipients::Spares, &range);
         }
         for peer in &mut self.peers {
             for link in &mut peer.links {
-                if link.is_connected() && (is_redundant || peer.selection.uses(link)) {
+                if link.is_connected() && (routing.uses_all_links() || peer.selection.uses(link)) {
                     link.traffic.sent_frames.count(1, range.len());
                 }
             }

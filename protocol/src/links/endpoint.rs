@@ -118,7 +118,7 @@ impl Endpoint {
 
     /// The challenge that a frame echoes, if that proves that its sender is alive. Challenges below
     /// `floor` do not.
-    pub(super) fn proof(&self, frame: &LinkFrame, floor: Challenge) -> Option<Challenge> {
+    pub(super) fn fresh_echo(&self, frame: &LinkFrame, floor: Challenge) -> Option<Challenge> {
         let echo = frame.echo().filter(|echo| echo.session == self.me.boot)?;
         self.challenges
             .is_fresh(echo.challenge, floor, self.now - self.timeouts.base)

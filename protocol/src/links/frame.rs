@@ -37,6 +37,28 @@ pub struct Echo {
     pub challenge: Challenge,
 }
 
+/// What the echo in a link frame proves. The challenge is the one that it echoes.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Proof {
+    /// There is no echo, or it is too old. The frame may be a replay.
+    Nothing,
+    /// The sender is alive. But the challenge or its echo was in a small packet, so the path may
+    /// still drop the frames of the ring.
+    Alive(Challenge),
+    /// The sender is alive, and packets of the base size pass in both directions.
+    UsablePath(Challenge),
+}
+
+impl Proof {
+    /// The echoed challenge, if the sender is alive.
+    pub(super) const fn echoed(self) -> Option<Challenge> {
+        match self {
+            Self::Nothing => None,
+            Self::Alive(echoed) | Self::UsablePath(echoed) => Some(echoed),
+        }
+    }
+}
+
 /// The purpose of a link frame.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Kind {

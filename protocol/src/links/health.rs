@@ -10,7 +10,11 @@
 
 use std::time::Duration;
 
-use super::{DownCause, LinkId, LinkPing, LinkSettings, Stall, frame::Challenge, lag::Lag};
+use super::{
+    DownCause, LinkId, LinkPing, LinkSettings, Stall,
+    frame::{Challenge, Proof},
+    lag::Lag,
+};
 use crate::{mutant, pacing::Pacing, rtt::Rtt, time::Instant};
 
 /// What shows that a connected link works.
@@ -67,14 +71,14 @@ pub(super) struct Expiry {
 }
 
 impl Health {
-    /// A link over which the peer has echoed `proof` in a datagram of the base size.
-    pub(super) fn new(now: Instant, proof: Challenge, challenge: Challenge) -> Self {
+    /// A link over which the peer has echoed a challenge in a datagram of the base size.
+    pub(super) fn new(now: Instant, echoed: Challenge, challenge: Challenge) -> Self {
         Self {
             heard: now,
-            echoed: proof,
-            echoed_base: proof,
-            asked: proof,
-            asked_base: proof,
+            echoed,
+            echoed_base: echoed,
+            asked: echoed,
+            asked_base: echoed,
             waits: Waits::default(),
             missed: None,
             challenge,
@@ -114,17 +118,17 @@ impl Health {
         self.waits.sign = None;
     }
 
-    /// Records a link frame with the peer's `challenge`, and its `echo` if that is fresh. `base`:
-    /// it has the base size.
-    pub(super) fn on_frame(&mut self, challenge: Challenge, echo: Option<Challenge>, base: bool) {
+    /// Records a link frame with the peer's `challenge`. Frames can overtake each other, so only the
+    /// latest challenge and echo count.
+    pub(super) fn on_frame(&mut self, challenge: Challenge, proof: Proof) {
         self.challenge = self.challenge.max(challenge);
-        let Some(echo) = echo else { return };
+        let Some(echo) = proof.echoed() else { return };
         if echo > self.echoed {
             self.echoed = echo;
             self.missed = None;
             self.waits.echo = still_waits(self.waits.echo, echo, self.asked);
         }
-        if base && echo.is_base() && echo > self.echoed_base {
+        if matches!(proof, Proof::UsablePath(_)) && echo > self.echoed_base {
             self.echoed_base = echo;
             self.waits.base = still_waits(self.waits.base, echo, self.asked_base);
         }

@@ -123,6 +123,7 @@ impl Keyring {
         if ours != theirs {
             return Err(DatagramError::OtherSuite { node, ours, theirs });
         }
+        // A frame of the ring names a sender key, which only its session can check.
         if header.class == Class::Frame || self.named(header.key).is_some() {
             Ok(())
         } else if self.former.contains(&header.key) {
@@ -194,6 +195,7 @@ impl Keyring {
         if present.fingerprint() == key || !same_cluster {
             return;
         }
+        // A later proposal replaces an earlier one.
         if origin == Origin::Proposed {
             self.displaced = None;
         }
@@ -213,6 +215,7 @@ impl Keyring {
             since: now,
             users: BTreeMap::new(),
         });
+        // The proposal may have been applied elsewhere. It comes back if the key file is not.
         if let Some(before) =
             before.filter(|before| before.origin == Origin::Proposed && origin == Origin::File)
         {
@@ -268,6 +271,7 @@ impl Keyring {
         if suite == Suite::Cleartext {
             return None;
         }
+        // Peers hold the present key and the next one, so both numbers are skipped.
         let keys = SenderKeys::new(
             suite,
             self.sealer.keys.number() + 2,
@@ -294,6 +298,8 @@ impl Keyring {
             .find(|secret| secret.id() == key)
     }
 
+    /// Makes the next key the present one. Of the old key only the name stays, so that the log can
+    /// tell a node that has missed a rotation from one with a foreign key.
     fn change_if(&mut self, applies: impl FnOnce(&mut NextKey) -> bool) -> bool {
         let Some(next) = self.next.take_if(applies) else {
             return false;

@@ -8,7 +8,7 @@ use super::{
     backoff::Backoff,
     bucket::Attempts,
     endpoint::{Endpoint, Fault, Hellos},
-    frame::{Challenge, Echo, Kind, LinkFrame},
+    frame::{Challenge, Echo, Kind, LinkFrame, Proof},
     health::{Expiry, Health},
     path::{self, PathMtu},
     prober::{Confidence, Pace, Prober},
@@ -136,10 +136,15 @@ impl Link {
         }
     }
 
-    /// The peer has echoed `proof` in a datagram of the base size. `challenge` is the peer's latest
+    /// The peer has echoed a challenge in a datagram of the base size. `challenge` is the peer's latest
     /// one.
-    pub(super) fn connect(&mut self, local: &mut Endpoint, proof: Challenge, challenge: Challenge) {
-        self.health = Some(Health::new(local.now, proof, challenge));
+    pub(super) fn connect(
+        &mut self,
+        local: &mut Endpoint,
+        echoed: Challenge,
+        challenge: Challenge,
+    ) {
+        self.health = Some(Health::new(local.now, echoed, challenge));
         self.path.restart(local.now, self.to.address, local.netmtu);
         // The first heartbeat waits for most of the handshakes, but is answered before they count as over.
         let first = local.timeouts.heartbeat + local.timeouts.pacing.handshakes() * 3 / 4;
@@ -227,6 +232,8 @@ impl Link {
 
     /// When the next hello or heartbeat is due.
     pub(super) fn probe_due(&self, remote: Remote) -> Instant {
+        // The less is known of the link, the sooner: an answer is missing; no token vouches for the
+        // peer; the link has lost packets; or all is well.
         let confidence = if !self.health.as_ref().is_some_and(Health::is_answered) {
             Confidence::Low
         } else if !remote.is_suppressed {
@@ -305,8 +312,10 @@ impl Link {
         if missing > Duration::ZERO {
             self.prober.watch(local.now);
         }
+        // A silent peer would make each size look too large.
         let tests_sizes = !self.prober.is_silent();
         let is_wide = tests_sizes && self.prober.take_wide(health.answer_timeout());
+        // Path MTU discovery sends the large ping. If it has none to send, one of the base size goes.
         let is_tested = is_wide && self.path.check(local.now);
         if tests_sizes && lacks_base || is_wide && !is_tested {
             self.ping(local, remote, local.base_bytes(self.to.address));
@@ -409,6 +418,8 @@ impl Link {
         let long = (local.timeouts.heartbeat * UNANSWERED_HEARTBEATS)
             .max(local.timeouts.silence / 2)
             .max(local.timeouts.pacing.handshakes());
+        // The wait starts again after a gap, because the peer may only just have come back. It does
+        // not run while this node is overloaded, because the echo may be waiting in the socket.
         if self
             .heard
             .replace(now)
@@ -445,36 +456,29 @@ impl Link {
         }
     }
 
-    /// Records a link frame that has arrived over the connected link. `proof`: its fresh echo.
-    /// `is_base`: it has at least the base size.
-    pub(super) fn on_frame(
-        &mut self,
-        now: Instant,
-        frame: &LinkFrame,
-        proof: Option<Challenge>,
-        is_base: bool,
-    ) {
+    /// Records a link frame that has arrived over the connected link.
+    pub(super) fn on_frame(&mut self, now: Instant, frame: &LinkFrame, proof: Proof) {
         let Some(health) = &mut self.health else {
             return;
         };
-        health.on_frame(frame.challenge, proof, is_base);
+        health.on_frame(frame.challenge, proof);
         if let Kind::Pong(_) = frame.kind
-            && let Some(proof) = proof
+            && let Some(echoed) = proof.echoed()
         {
-            let latency = now.since(proof.issued());
+            let latency = now.since(echoed.issued());
             health.on_round_trip(latency);
-            self.path.on_echo(now, proof);
+            self.path.on_echo(now, echoed);
             self.traffic.measured(latency);
         }
     }
 
-    /// The peer has echoed `proof`, but that does not show that datagrams of the base size pass
+    /// The peer has echoed a challenge, but that does not show that datagrams of the base size pass
     /// over this link.
-    pub(super) fn on_small_echo(&mut self, local: &mut Endpoint, proof: Challenge) {
+    pub(super) fn on_small_echo(&mut self, local: &mut Endpoint, echoed: Challenge) {
         // Count each echo once: a peer that receives nothing repeats its last one, and that is no
         // MTU problem. While this node lags, a larger answer may still be waiting in the socket.
-        if proof > self.last_small_echo && !local.timeouts.is_behind() {
-            self.last_small_echo = proof;
+        if echoed > self.last_small_echo && !local.timeouts.is_behind() {
+            self.last_small_echo = echoed;
             self.small_echoes = self.small_echoes.saturating_add(1);
         }
         self.hurry(local);

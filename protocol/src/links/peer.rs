@@ -4,10 +4,10 @@ use std::{ops::Range, time::Duration};
 
 use super::{
     Addresses, DatagramError, DownCause, LinkAddress, LinkEvent, Opened, PeerSettings, Quality,
-    Recipients, TokenVisit,
+    Recipients, Routing, TokenVisit,
     challenges::NEVER,
     endpoint::{Endpoint, Fault, Hellos},
-    frame::{Challenge, Echo, Kind, LinkFrame, RequestId},
+    frame::{Challenge, Echo, Kind, LinkFrame, Proof, RequestId},
     health::Health,
     key_exchange::{self, OwnRequests},
     link::{Link, Remote},
@@ -120,10 +120,18 @@ impl Peer {
         self.links
             .iter_mut()
             .for_each(|link| link.check(local, remote));
+        // A check is a burst of pings. When it is over, a missing answer decides what it was for.
         if !self.is_checking() {
             self.end_contest(local);
             self.end_comparison(local, pace);
         }
+        self.disconnect_expired(local, remote);
+        self.send_probes(local, pace, hellos);
+        self.report_frame_bytes(local);
+        self.request_keys(local);
+    }
+
+    fn disconnect_expired(&mut self, local: &mut Endpoint, remote: Remote) {
         for link_index in 0..self.links.len() {
             let expiry = self.links[link_index].expiry(local, remote);
             if expiry.at <= local.now {
@@ -134,6 +142,10 @@ impl Peer {
                 self.disconnect(local, link_index, cause);
             }
         }
+    }
+
+    /// Sends the heartbeats, hellos and probes of the path MTU that are due.
+    fn send_probes(&mut self, local: &mut Endpoint, pace: Pace, hellos: &mut Hellos) {
         for link_index in 0..self.links.len() {
             let remote = self.remote(local);
             let link = &mut self.links[link_index];
@@ -144,6 +156,7 @@ impl Peer {
             if self.has_failed_alone(local, link_index) {
                 self.disconnect(local, link_index, DownCause::Silent);
             }
+            // The token shows that the peer is alive, but not that each of its links works.
             let ping = local.timeouts.ping(self.links[link_index].id());
             let pace = if self.links.len() > 1 {
                 pace.at_least_every(ping.idle_max())
@@ -161,8 +174,6 @@ impl Peer {
                 link.send_hello(local, remote, hellos);
             }
         }
-        self.report_frame_bytes(local);
-        self.request_keys(local);
     }
 
     /// A heartbeat is due on this link. Returns whether its pings have been unanswered for too long
@@ -260,6 +271,7 @@ impl Peer {
             .on_used(local.now, self.node, received.cluster_key);
         self.links[link_index].hear(local);
         let is_valid = match received.frame.kind {
+            // The peer wants this node's sender keys.
             Kind::KeyRequest => {
                 key_exchange::grant(&mut local.keyring, [received.member, local.me], rest)
                     .map(|grant| {
@@ -268,6 +280,7 @@ impl Peer {
                     })
                     .is_some()
             }
+            // The peer sends its own.
             Kind::KeyGrant(request) => {
                 self.check_grant(local, request);
                 let Session {
@@ -279,6 +292,7 @@ impl Peer {
             }
             _ => self.on_heartbeat(local, link_index, received),
         };
+        // The frame may have brought the peer's first keys, or announced new ones.
         self.session.report_up(local);
         self.request_keys(local);
         if is_valid {
@@ -356,60 +370,74 @@ impl Peer {
         };
         counter.count(1, bytes + OVERHEAD_BYTES);
         local.detect_clone(&frame);
-        let proof = local.proof(&frame, Challenge(0));
-        self.learn_from(local, link_index, &frame, proof, bytes >= base);
+        let proof = received.proof(local, Challenge(0));
+        self.learn_quality(local, link_index, &frame);
+        self.on_proof(local, link_index, &frame, proof);
         match (frame.kind, proof) {
+            // A request needs no fresh echo: after an outage, the peer knows only old challenges.
             (Kind::Hello | Kind::Ping(_) | Kind::Probe(_), _) => {
                 self.send(local, link_index, Kind::Pong(received.echo()), bytes);
             }
-            (Kind::Pong(_), Some(_)) => {}
-            (Kind::Refused(_), Some(_)) => local.stop(LinkEvent::Refused {
+            // An answer does. Otherwise a delayed refusal could stop this node.
+            (_, Proof::Nothing) => return false,
+            (Kind::Refused(_), _) => local.stop(LinkEvent::Refused {
                 by: received.member,
             }),
-            _ => return false,
+            _ => {}
         }
         true
     }
 
-    /// Learns from a link frame of the proven session. `proof`: its fresh echo. `is_base`: it has
-    /// at least the base size.
-    fn learn_from(
-        &mut self,
-        local: &mut Endpoint,
-        link_index: usize,
-        frame: &LinkFrame,
-        proof: Option<Challenge>,
-        is_base: bool,
-    ) {
+    /// Takes the peer's packet counters and the links that it advises against. If either changes the
+    /// ranking of the links, the frames may move to another one.
+    fn learn_quality(&mut self, local: &mut Endpoint, link_index: usize, frame: &LinkFrame) {
         self.links[link_index].estimator.on_frame(frame.tally);
         let has_changed = self.evaluate(local, link_index);
         if self.selection.set_avoided(frame.avoided) || has_changed {
             self.select(local);
         }
+    }
+
+    /// Acts on what a frame of the proven session shows about its link.
+    fn on_proof(
+        &mut self,
+        local: &mut Endpoint,
+        link_index: usize,
+        frame: &LinkFrame,
+        proof: Proof,
+    ) {
         let link = &mut self.links[link_index];
-        link.on_frame(local.now, frame, proof, is_base);
-        let Some(proof) = proof else { return };
-        if let Kind::Pong(_) = frame.kind {
-            let time = local.now.since(proof.issued());
+        link.on_frame(local.now, frame, proof);
+        // Only a pong is sent at once, so only its echo measures a round trip.
+        let is_pong = matches!(frame.kind, Kind::Pong(_));
+        if is_pong && let Some(echoed) = proof.echoed() {
+            let time = local.now.since(echoed.issued());
             local.timeouts.lag.on_round_trip(local.now, self.node, time);
         }
-        if link.is_connected() {
-            link.report_path(local);
-            self.report_frame_bytes(local);
-            // If a second incarnation is contending, this echo shows that the first is still alive.
-            // So they are two machines with one node id, and not a restart.
-            if let Some((received, incumbent)) =
-                self.session.on_echo(proof).zip(self.session.member())
-            {
-                received.refuse(local, incumbent);
+        match proof {
+            Proof::Nothing => {}
+            // The usual heartbeat. It may also have answered a probe of the path MTU.
+            Proof::Alive(echoed) | Proof::UsablePath(echoed) if link.is_connected() => {
+                link.report_path(local);
+                self.report_frame_bytes(local);
+                // If a second incarnation is contending, this echo shows that the first is still
+                // alive. So they are two machines with one node id, and not a restart.
+                if let Some((rival, incumbent)) =
+                    self.session.on_echo(echoed).zip(self.session.member())
+                {
+                    rival.refuse(local, incumbent);
+                }
             }
-        } else if is_base && proof.is_base() {
-            self.connect(local, link_index, proof, frame.challenge);
-            if let Kind::Pong(_) = frame.kind {
-                self.send_proof(local, link_index);
+            // The session has run over other links, and this one works now, too.
+            Proof::UsablePath(echoed) => {
+                self.connect(local, link_index, echoed, frame.challenge);
+                // The peer needs the same proof. After a ping, it gets that from the pong.
+                if is_pong {
+                    self.send_proof(local, link_index);
+                }
             }
-        } else {
-            link.on_small_echo(local, proof);
+            // The link stays down. If only small packets ever pass, the log says so.
+            Proof::Alive(echoed) => link.on_small_echo(local, echoed),
         }
     }
 
@@ -423,20 +451,23 @@ impl Peer {
     ) -> Result<(), DatagramError> {
         let node = self.node;
         let link = &mut self.links[link_index];
-        let proof = local.proof(&received.frame, self.session.floor);
-        let asks = matches!(received.frame.kind, Kind::Hello | Kind::Ping(_));
+        let proof = received.proof(local, self.session.floor);
+        let is_alive = proof != Proof::Nothing;
+        let wants_answer = matches!(received.frame.kind, Kind::Hello | Kind::Ping(_));
         link.attempts.admit(
             local.now,
             received.member,
             received.number,
-            asks && proof.is_none(),
+            wants_answer && !is_alive,
         )?;
         local.keyring.on_used(local.now, node, received.cluster_key);
+        // The peer is probably starting. But with an incompatible version, more hellos are useless.
         if self.session.refused.is_none() {
             link.hurry(local);
         }
-        self.check_numbers(local, link_index, &received, proof.is_some())?;
-        if proof.is_some() {
+        local.detect_clone(&received.frame);
+        if is_alive {
+            self.refuse_clone(local, link_index, &received)?;
             self.session
                 .check_versions(local.now, local.versions, &received)?;
         } else if self
@@ -447,48 +478,46 @@ impl Peer {
         }
         let echo = received.echo();
         let bytes = received.bytes;
-        // With a proof, the sender has echoed a fresh challenge, and so is alive. Without one, the
-        // frame may be a replay, and only gets a challenge to echo.
         match (received.frame.kind, proof) {
-            (_, None) if !asks => return Err(DatagramError::Stale { node }),
-            (Kind::Refused(_), Some(_)) => local.stop(LinkEvent::Refused {
+            (_, Proof::Nothing) if !wants_answer => return Err(DatagramError::Stale { node }),
+            // It may be a replay, so its sender only gets a challenge to echo. While another
+            // incarnation has the session, that must not look like an acceptance.
+            (_, Proof::Nothing) if self.is_up() => {
+                self.send(local, link_index, Kind::Probe(echo), bytes);
+            }
+            (_, Proof::Nothing) => self.send(local, link_index, Kind::Pong(echo), bytes),
+            // The peer knows another incarnation of this node. It has found it alive, or is checking.
+            (Kind::Refused(_), _) => local.stop(LinkEvent::Refused {
                 by: received.member,
             }),
-            (Kind::Probe(_), Some(_)) => self.send(local, link_index, Kind::Pong(echo), bytes),
+            (Kind::Probe(_), _) => self.send(local, link_index, Kind::Pong(echo), bytes),
             // Another incarnation has the session. This is a restart or a duplicate node id.
-            (_, Some(_)) if self.is_up() => self.contend(local, received),
-            (_, None) if self.is_up() => self.send(local, link_index, Kind::Probe(echo), bytes),
-            (_, None) => self.send(local, link_index, Kind::Pong(echo), bytes),
-            (kind, Some(proof)) => {
-                if !self.accept(local, link_index, &received, proof) {
-                    self.links[link_index].on_small_echo(local, proof);
-                    if !matches!(kind, Kind::Pong(_)) {
-                        self.send(local, link_index, Kind::Pong(echo), bytes);
-                    }
+            _ if self.is_up() => self.contend(local, received),
+            (_, Proof::UsablePath(echoed)) => self.accept(local, link_index, &received, echoed),
+            // The ring's frames may not pass, so the session waits for larger hellos.
+            (_, Proof::Alive(echoed)) => {
+                self.links[link_index].on_small_echo(local, echoed);
+                if wants_answer {
+                    self.send(local, link_index, Kind::Pong(echo), bytes);
                 }
             }
         }
         Ok(())
     }
 
-    /// Checks that a frame does not use the packet numbers of a session that has ended. If its
-    /// sender is alive, it learns that it is a clone.
-    fn check_numbers(
+    /// A sender that is alive, and uses a packet number of its ended session again, has had its
+    /// memory rolled back. This tells it so, which makes it exit: see `challenges.rs`.
+    fn refuse_clone(
         &mut self,
         local: &mut Endpoint,
         link_index: usize,
         received: &ReceivedLinkFrame,
-        is_alive: bool,
     ) -> Result<(), DatagramError> {
-        local.detect_clone(&received.frame);
         let node = self.node;
         let session = received.member.boot;
         let number = received.number;
-        if !self.links[link_index].attempts.has_used(session, number)
-            || !is_alive
-            || !local.is_protected()
-        {
-            // The usual answer follows. Only a sender that is alive can echo it.
+        // Without a key, any machine could forge the numbers.
+        if !self.links[link_index].attempts.has_used(session, number) || !local.is_protected() {
             return Ok(());
         }
         if local.may_report(node, Fault::Cloned) {
@@ -525,11 +554,11 @@ impl Peer {
         }
         match (
             received.frame.kind,
-            local.proof(&received.frame, self.session.floor),
+            local.fresh_echo(&received.frame, self.session.floor),
         ) {
             (Kind::Hello | Kind::Ping(_) | Kind::Pong(_), Some(_)) => self.contend(local, received),
             (Kind::Hello | Kind::Ping(_), None) => {
-                received.answer(local, Kind::Probe(received.echo()))
+                received.answer(local, Kind::Probe(received.echo()));
             }
             _ => {}
         }
@@ -555,7 +584,10 @@ impl Peer {
         };
         if let Some(link_index) = self.link_from(received.source) {
             self.end_session(local, DownCause::Replaced);
-            self.accept(local, link_index, &received, after);
+            // Otherwise the next exchange of hellos starts the session.
+            if received.tests_base_size(local, after) {
+                self.accept(local, link_index, &received, after);
+            }
         }
     }
 
@@ -566,6 +598,7 @@ impl Peer {
             .iter_mut()
             .for_each(|link| link.prober.watch(local.now));
         let first = local.challenges.next();
+        // If all links are silent, the peer itself is, and a comparison would show nothing.
         let may_differ =
             self.connected().count() > 1 && !self.connected().all(|link| link.prober.is_silent());
         if may_differ && !self.is_checking() && self.selection.begin_comparison(local.now, first) {
@@ -616,21 +649,17 @@ impl Peer {
             .unwrap_or_default()
     }
 
-    /// Starts the session of a frame, if the echo of `proof` shows that datagrams of the base size
-    /// pass in both directions.
+    /// Starts the session of a sender that has proven a usable path.
     fn accept(
         &mut self,
         local: &mut Endpoint,
         link_index: usize,
         received: &ReceivedLinkFrame,
-        proof: Challenge,
-    ) -> bool {
-        if !proof.is_base() || received.bytes < local.base_bytes(received.source.address) {
-            return false;
-        }
+        echoed: Challenge,
+    ) {
         self.session.begin(local, received);
         // The ring must know the size of frames before it sends any.
-        self.connect(local, link_index, proof, received.frame.challenge);
+        self.connect(local, link_index, echoed, received.frame.challenge);
         self.session.report_up(local);
         // A ping and a pong both prove this node to the peer. A ping also measures the round trip.
         match received.frame.kind {
@@ -643,23 +672,22 @@ impl Peer {
             _ => self.send_proof(local, link_index),
         }
         self.request_keys(local);
-        true
     }
 
     fn connect(
         &mut self,
         local: &mut Endpoint,
         link_index: usize,
-        proof: Challenge,
+        echoed: Challenge,
         challenge: Challenge,
     ) {
-        self.links[link_index].connect(local, proof, challenge);
+        self.links[link_index].connect(local, echoed, challenge);
         // The new link has missed the pings of a running comparison, and would be marked as poor.
         self.selection.cancel_comparison();
         self.select(local);
     }
 
-    /// Sends the ping that proves a link to the peer.
+    /// Echoes the peer's challenge in a ping of the base size, so that it can connect the link, too.
     fn send_proof(&mut self, local: &mut Endpoint, link_index: usize) {
         let remote = self.remote(local);
         let bytes = local.base_bytes(self.links[link_index].to.address);
@@ -687,6 +715,7 @@ impl Peer {
         self.select(local);
     }
 
+    /// Takes the peer down. Each link remembers the packet numbers that were used, to detect a clone.
     pub(super) fn end_session(&mut self, local: &mut Endpoint, cause: DownCause) {
         let Some(opener) = self.session.end(local) else {
             return;
@@ -700,11 +729,13 @@ impl Peer {
         self.session.report_down(local, opener.member(), cause);
     }
 
+    /// Judges the quality of a link again. Returns whether it has changed.
     fn evaluate(&mut self, local: &mut Endpoint, link_index: usize) -> bool {
         let has_others = self.connected().count() > 1;
         self.links[link_index].evaluate(local, has_others)
     }
 
+    /// Chooses the links that carry frames, and tells the ring their frame size and quality.
     fn select(&mut self, local: &mut Endpoint) {
         self.selection.select(local, &mut self.links);
         self.report_frame_bytes(local);
@@ -727,8 +758,8 @@ impl Peer {
 
     /// Queues the frame of the ring at `range` of the batch: over the links in use, or over all
     /// connected ones.
-    pub(super) fn queue(&mut self, local: &mut Endpoint, range: &Range<usize>, is_redundant: bool) {
-        let carriers = if is_redundant {
+    pub(super) fn queue(&mut self, local: &mut Endpoint, range: &Range<usize>, routing: Routing) {
+        let carriers = if routing.uses_all_links() {
             u8::MAX
         } else {
             self.selection.carriers(&local.policy)
@@ -747,10 +778,12 @@ impl Peer {
     pub(super) fn on_ring(&mut self, local: &Endpoint, visit: Option<&TokenVisit<'_>>) {
         let member = self.session.member();
         let in_ring = match visit {
+            // The ring has ended. Its last token still counts as a sign of life.
             None => {
                 self.vouched = self.remote(local).vouched;
                 false
             }
+            // Only the wait has changed.
             Some(visit) if local.rotation.is_of(visit.ring) => self.in_ring(),
             Some(visit) => member.is_some_and(|peer| visit.members.contains(&peer)),
         };
@@ -796,6 +829,7 @@ impl Peer {
         // silence proves nothing. The next hello begins another contest.
         self.session.contest = None;
         self.selection.cancel_comparison();
+        // Nor may an echo that has come from a former address start a session.
         if !self.is_up() {
             self.session.floor = local.challenges.next();
         }

@@ -24,7 +24,7 @@ use super::{
     DatagramError, LinkAddress, LinkEvent,
     bucket::UsedNumbers,
     endpoint::{Endpoint, Fault},
-    frame::{Challenge, Echo, Kind, LinkFrame},
+    frame::{Challenge, Echo, Kind, LinkFrame, Proof},
     key_exchange::{AnnouncedKey, KeyExchange},
     stats::VersionRefusal,
 };
@@ -232,14 +232,14 @@ impl Session {
         false
     }
 
-    /// The proven incarnation has echoed `proof`. Returns the frame that must be refused therefore,
+    /// The proven incarnation has echoed a challenge. Returns the frame that must be refused therefore,
     /// if there is one.
-    pub(super) fn on_echo(&mut self, proof: Challenge) -> Option<ReceivedLinkFrame> {
+    pub(super) fn on_echo(&mut self, echoed: Challenge) -> Option<ReceivedLinkFrame> {
         // An answer to an older ping proves nothing: it was in flight when "port unreachable"
         // arrived.
-        self.unreachable.take_if(|port| proof.issued() >= port.at);
+        self.unreachable.take_if(|port| echoed.issued() >= port.at);
         self.contest
-            .take_if(|contest| proof >= contest.after)
+            .take_if(|contest| echoed >= contest.after)
             .map(|contest| contest.received)
     }
 
@@ -340,6 +340,20 @@ impl ReceivedLinkFrame {
         }
     }
 
+    /// What its echo proves. Challenges below `floor` prove nothing.
+    pub(super) fn proof(&self, local: &Endpoint, floor: Challenge) -> Proof {
+        match local.fresh_echo(&self.frame, floor) {
+            Some(echoed) if self.tests_base_size(local, echoed) => Proof::UsablePath(echoed),
+            Some(echoed) => Proof::Alive(echoed),
+            None => Proof::Nothing,
+        }
+    }
+
+    /// Whether both this frame and the packet with the `echoed` challenge had the base size.
+    pub(super) fn tests_base_size(&self, local: &Endpoint, echoed: Challenge) -> bool {
+        echoed.is_base() && self.bytes >= local.base_bytes(self.source.address)
+    }
+
     /// The echo of its challenge.
     pub(super) const fn echo(&self) -> Echo {
         Echo {
@@ -384,17 +398,22 @@ impl ReceivedLinkFrame {
         is_listed: bool,
     ) -> Result<(), DatagramError> {
         let me = local.me;
-        match (self.frame.kind, local.proof(&self.frame, Challenge(0))) {
+        match (self.frame.kind, local.fresh_echo(&self.frame, Challenge(0))) {
+            // The other machine is in the cluster, and this one is not.
             (Kind::Refused(_), Some(_)) if !has_peers && is_listed => {
                 local.stop(LinkEvent::Refused { by: self.member });
             }
+            // It checks whether this one is alive, before it refuses it.
             (Kind::Probe(_), Some(_)) => self.answer(local, Kind::Pong(self.echo())),
+            // This machine is in the cluster, and the other one has shown that it is alive.
             (Kind::Hello | Kind::Ping(_) | Kind::Pong(_), Some(_)) if has_peers => {
                 self.refuse(local, me);
             }
+            // It may be a replay of this node's last run, so its sender must echo a challenge first.
             (Kind::Hello | Kind::Ping(_), None) if has_peers => {
                 self.answer(local, Kind::Probe(self.echo()));
             }
+            // Neither machine has a better right to the id.
             (_, Some(_)) | (Kind::Hello | Kind::Ping(_), None) => {
                 return Err(DatagramError::Unproven { node: me.node });
             }
