@@ -886,6 +886,26 @@ impl Links {
         self.local.is_protected()
     }
 
+    /// Checks what must hold between two inputs.
+    fn check_invariants(&self) {
+        assert!(
+            self.peers.is_sorted_by(|one, next| one.node < next.node),
+            "peers are found by binary search"
+        );
+        assert!(
+            self.index(self.local.me.node).is_none(),
+            "a node is not its own peer"
+        );
+        self.peers.iter().for_each(Peer::check_invariants);
+        let batch = &self.local.batch;
+        assert_eq!(
+            batch.peers().len() + batch.spares().len(),
+            self.peers.iter().flat_map(Peer::connected).count(),
+            "a redundant frame goes over each connected link"
+        );
+        self.local.keyring.check_invariants();
+    }
+
     fn index(&self, node: NodeId) -> Option<usize> {
         self.peers
             .binary_search_by_key(&node, |peer| peer.node)
@@ -949,6 +969,10 @@ impl Links {
         self.local.due = Instant::NEVER;
         (0..self.peers.len()).for_each(|index| self.schedule_peer(index));
         self.refresh_recipients();
+        // Here, and not for each datagram, because it visits all peers.
+        if cfg!(debug_assertions) {
+            self.check_invariants();
+        }
     }
 
     /// Like `schedule`, when only this peer has changed. The deadline can only become earlier.

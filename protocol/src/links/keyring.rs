@@ -289,6 +289,38 @@ impl Keyring {
         secret::draw(self.entropy, &[&[own.as_flattened()], context].concat())
     }
 
+    /// Checks what must hold between two inputs.
+    pub(super) fn check_invariants(&self) {
+        if let Some(next) = &self.next {
+            assert!(
+                next.secret.fingerprint() != self.present.fingerprint(),
+                "a change to the next key retires the present one"
+            );
+            assert!(
+                next.secret.suite() == self.present.suite()
+                    && next.secret.tag() == self.present.tag(),
+                "a new key changes neither the protection nor the cluster"
+            );
+        }
+        assert!(
+            self.displaced.is_none()
+                || self
+                    .next
+                    .as_ref()
+                    .is_some_and(|next| next.origin == Origin::File),
+            "a proposed key is accepted again when the key file's one is dropped"
+        );
+        assert_eq!(
+            self.advances_at == Instant::NEVER,
+            self.present.suite() == Suite::Cleartext,
+            "each sender key is used for a limited time"
+        );
+        assert!(
+            self.former.len() <= FORMER_MAX,
+            "rotations take bounded memory"
+        );
+    }
+
     /// The accepted key with this name.
     fn named(&self, key: KeyId) -> Option<&ClusterSecret> {
         let next = self.next.as_ref().map(|next| &next.secret);

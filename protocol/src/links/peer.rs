@@ -836,6 +836,27 @@ impl Peer {
         self.select(local);
     }
 
+    /// Checks what must hold between two inputs.
+    pub(super) fn check_invariants(&self) {
+        assert!(
+            self.links.is_sorted_by(|one, next| one.id() < next.id()),
+            "links are found by binary search"
+        );
+        assert_eq!(
+            self.is_up(),
+            self.connected().next().is_some(),
+            "a session lasts exactly as long as one of its links is connected"
+        );
+        assert!(
+            self.is_up() || !self.in_ring(),
+            "the token vouches for no peer without a session"
+        );
+        assert!(
+            self.is_up() || self.session.contest.is_none(),
+            "a contest has an incumbent"
+        );
+    }
+
     pub(super) fn status(&self) -> PeerStatus {
         PeerStatus {
             node: self.node,
