@@ -55,18 +55,21 @@ pub(super) struct RollCall {
 }
 
 impl RollCall {
-    /// A ring was installed.
+    /// A ring was installed. Its other members are called from now on, if its token is overdue.
     pub(super) fn begin(&mut self, common: &mut Common) {
         let members = common.installed.members.iter();
         self.callees = members
             .filter(|member| **member != common.me)
             .map(|member| Callee::new(*member, &self.callees))
             .collect();
+        // A queue of the old ring is no reason to wait for the new token.
         self.drain = Some(Drain::default());
+        // The installation counts as the first visit, which starts the timer for the first call.
         self.on_visit(common);
     }
 
-    /// The token has arrived, and its visit is not recorded yet.
+    /// The token has arrived, so the first call is postponed. `common.visits` does not have this
+    /// visit yet.
     pub(super) fn on_visit(&mut self, common: &mut Common) {
         let first = common.now + schedule::first_call(common);
         if let Some(drain) = &mut self.drain {
@@ -115,9 +118,11 @@ impl RollCall {
 
     /// Handles the call of another member, or the answer to this node's call.
     pub(super) fn on_frame(&mut self, common: &mut Common, from: Member, call: wire::RollCall) {
+        // An answer says "I am still in your ring", so it exists only within one ring.
         if call.ring != common.installed.ring || !common.installed.has_member(from) {
             return;
         }
+        // Only the member behind the slow link sees the queue, but all have to wait for it.
         if call.reports_queue
             && let Some(drain) = &mut self.drain
         {
@@ -130,6 +135,8 @@ impl RollCall {
         }
     }
 
+    /// Each call of a member is answered, so that this node does not count as silent. The answer
+    /// includes a promise only if [`Promises::give`] allows that.
     fn answer(&mut self, common: &mut Common, from: Member, call: wire::RollCall) {
         let Some(callee) = self.callees.iter().find(|callee| callee.member == from) else {
             return;
@@ -200,6 +207,7 @@ impl RollCall {
     /// See [`Ring::stall`](super::Ring::stall).
     pub(super) fn stall(&self, common: &Common) -> Option<Stall> {
         let first_round = common.settings.stall_timeout;
+        // A ring of one waits for nobody, and the time behind a queue counts against no member.
         if self.callees.is_empty() || self.awaits_queue(common.now) {
             return None;
         }
@@ -222,7 +230,8 @@ impl RollCall {
             .is_some_and(|drain| drain.is_awaited(now))
     }
 
-    /// From when a promise counts that this node gives now.
+    /// From when a promise counts that this node gives now. In a stall, that is backdated, so that
+    /// the leases of nodes that fall silent one after the other end together.
     fn promise_start(&self, common: &Common) -> Instant {
         let now = common.now;
         self.stall(common)
