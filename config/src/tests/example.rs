@@ -1,9 +1,12 @@
-//! Checks that `corosync.toml.example` is valid, and shows the real defaults.
+//! Checks that `corosync.toml.example` and the examples in the table of keys are valid.
 
 use std::collections::BTreeMap;
 
 use super::{EXAMPLE, good, parse};
-use crate::{LogLevel, LoggingSettings};
+use crate::{
+    LogLevel, LoggingSettings,
+    keys::{ROOT, Support},
+};
 
 #[test]
 fn the_example_file_comes_to_the_defaults() {
@@ -17,21 +20,43 @@ fn the_example_file_comes_to_the_defaults() {
     assert_eq!(config.warnings, vec![]);
 }
 
-/// The example file with all keys and headers enabled that are commented out.
-fn taken_up() -> String {
+#[test]
+fn the_keys_that_it_comments_out_can_be_enabled() {
     let mut text = String::new();
     for line in EXAMPLE.lines() {
         let setting = line.strip_prefix('#').filter(|rest| !rest.starts_with(' '));
         text.push_str(setting.unwrap_or(line));
         text.push('\n');
     }
+    let config = parse(&text).unwrap_or_else(|problems| panic!("{problems}"));
+    assert_eq!(config.warnings, vec![]);
+}
+
+/// A file of three nodes that sets each key to its default or, if it has none, to its example.
+fn all_keys() -> String {
+    let mut text = String::new();
+    for section in ROOT.all() {
+        let keys = section
+            .keys
+            .iter()
+            .filter(|key| key.support == Support::Now);
+        let lines: String = keys
+            .map(|key| format!("{} = {}\n", key.name, key.example()))
+            .collect();
+        if section.support == Support::Now && !lines.is_empty() {
+            text += &format!("{}\n{lines}", section.header());
+        }
+    }
+    for node in 2..=3 {
+        text += &format!("[[nodelist.node]]\nnodeid = {node}\nring0_addr = \"192.0.2.{node}\"\n");
+    }
     text
 }
 
 #[test]
-fn every_default_in_the_example_file_is_a_legal_value() {
-    // The quorum device, which is commented out in the example, has a vote as well.
-    let text = taken_up().replace("\nexpected_votes = 3\n", "\nexpected_votes = 4\n");
+fn every_default_in_the_table_is_a_legal_value() {
+    // The quorum device has a vote as well.
+    let text = all_keys().replace("\nexpected_votes = 3\n", "\nexpected_votes = 4\n");
     // Arbiters cannot stand beside it, so their example is read alone.
     let arbiters = text
         .lines()

@@ -1,16 +1,15 @@
-//! Generates `corosync.toml.example` and its manual page from the table of keys, and checks that
-//! the repository has the result. `UPDATE=1 cargo test -p generated` writes the files.
+//! Generates the manual page of `corosync.toml` from the table of keys, and checks that
+//! the repository has the result. `UPDATE=1 cargo test -p generated` writes the file.
 
 #![cfg(test)]
 
-mod example;
 mod manual;
 
 use std::{fs, path::PathBuf};
 
 use config::keys;
 
-use self::{example::example, manual::manual};
+use self::manual::manual;
 
 /// Compares a file of the repository with the generated text; `UPDATE=1` writes it.
 fn compare(file: &str, wanted: &str) {
@@ -30,28 +29,15 @@ fn compare(file: &str, wanted: &str) {
 }
 
 #[test]
-fn the_example_file_is_up_to_date() {
-    compare("corosync.toml.example", &example());
-}
-
-#[test]
 fn the_manual_page_is_up_to_date() {
     compare("packaging/man/corosync.toml.5", &manual());
 }
 
 #[test]
-fn the_example_file_and_the_manual_name_every_key() {
-    let example = example().replace("\n#", "\n");
+fn the_manual_names_every_key() {
     let manual = manual();
     for section in keys::ROOT.all() {
         for key in section.keys {
-            if key.support == keys::Support::Now {
-                assert!(
-                    example.contains(&format!("\n{} = ", key.name)),
-                    "{} is not in the example",
-                    key.name
-                );
-            }
             assert!(
                 manual.contains(key.name),
                 "{} is not in the manual",

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use config::keys::{ChangedBy, Key, Origin, ROOT, Reloadable, Section, Support};
-
-use crate::example::facts;
+use config::keys::{ChangedBy, Fallback, Key, Kind, Origin, ROOT, Reloadable, Section, Support};
 
 /// The page in man(7) macros.
 pub(crate) fn manual() -> String {
@@ -243,4 +241,38 @@ fn escaped(text: &str) -> String {
     } else {
         text
     }
+}
+
+/// Describes the accepted values and the default of a key.
+fn facts(key: &Key) -> String {
+    let values = match key.kind {
+        Kind::Integer { min, max, .. } if min == max => format!("Always {min}."),
+        Kind::Integer { min, max, unit } => format!("From {min} to {max}{}.", unit.suffix()),
+        Kind::Boolean => "True or false.".to_owned(),
+        Kind::Choice(choices) => {
+            let list: Vec<String> = choices
+                .iter()
+                .map(|choice| format!("\"{choice}\""))
+                .collect();
+            format!("One of {}.", list.join(", "))
+        }
+        Kind::Text { bytes_max } => format!("A string of at most {bytes_max} bytes."),
+        Kind::Path => "A file name; relative names start at the directory of this file.".to_owned(),
+        Kind::Address => "An IP address or a host name.".to_owned(),
+        Kind::Dscp => "A number from 0 to 63, or a name.".to_owned(),
+        Kind::Account => "A name or a number.".to_owned(),
+        Kind::TieBreaker => "\"lowest\", \"highest\", or a list of nodeids.".to_owned(),
+        Kind::Any => "A string or a number.".to_owned(),
+    };
+    let fallback = match key.fallback {
+        Fallback::Required(_) => "Required: without it, the section has no effect.".to_owned(),
+        Fallback::Default(value) => format!("Default: {value}."),
+        Fallback::Derived(how, _) => format!("Default: {how}."),
+        Fallback::Absent(meaning, _) => format!("If unset: {meaning}."),
+    };
+    let local = match key.changed_by {
+        ChangedBy::Member => "",
+        ChangedBy::Root => " Local: only root on this machine can change it.",
+    };
+    format!("{values} {fallback}{local}")
 }
