@@ -32,8 +32,14 @@ const EXAMPLES: &str =
   corosyncctl quorum what-if --lost beta    Check whether a node may be stopped
   corosyncctl restart --rolling             Finish an upgrade";
 
-const EXIT_STATUS: &str = "  0 success, 1 failure, 2 invalid command line, 3 no quorum,
-  10 `doctor` has warnings, 11 it has critical findings. See corosyncctl(8).";
+const EXIT_STATUS: &str =
+    "  0   success                     8   invalid file or failed precondition
+  1   failure                     10  `doctor` has warnings
+  2   invalid command line        11  `doctor` has critical findings
+  3   no quorum                   69  the election has no leader
+  4   only partly finished        73  another process has the lock
+  5   the outcome is unknown      75  lock lost; the command was stopped
+  6   the daemon stayed busy      77  lock lost; the command may still run";
 
 /// Gives the command its help text.
 pub(super) fn grouped(command: Command) -> Command {
