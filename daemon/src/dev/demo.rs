@@ -38,8 +38,13 @@ pub(super) fn run(nodes: u8) -> io::Result<()> {
         }
         Ok(quit) => {
             supervisor.close(quit);
+            // After `cargo run`, the name alone is not on the path, or is the distribution's daemon.
+            let program = std::env::current_exe()?
+                .display()
+                .to_string()
+                .replace('\'', r"'\''");
             say(format_args!(
-                "Done in {:.1?}. Run `corosync dev` to type such commands yourself.",
+                "Done in {:.1?}. To type such commands yourself, run:\n'{program}' dev",
                 start.elapsed()
             ));
             Ok(())
