@@ -173,6 +173,8 @@ impl Sealer {
                 self.header.number -= 1;
             }
             let cluster = (draft.class == Class::Link).then(|| cluster(draft.to));
+            // Frames from before a replacement of the sender keys get the former keys. The token
+            // may be among them, and the next member does not have the new keys yet.
             let keys = match &mut retired {
                 Some(retired) if index < retired.drafts => &mut retired.keys,
                 _ => &mut self.keys,
@@ -191,6 +193,8 @@ impl Sealer {
         }
     }
 
+    /// Writes header and tag, and encrypts in place. `cluster` is the key for a link frame; `None`
+    /// means a frame of the ring, which uses `keys`.
     fn seal_one(
         header: Header,
         to: Option<NodeId>,

@@ -46,6 +46,8 @@ impl Claimant {
     /// The next claim to send. The arbiter may replace the present grant with it at any time, so
     /// from now on only what follows from both counts.
     pub fn claim(&mut self, now: Instant, side: &Side) -> Claim {
+        // The time also identifies the claim. The arbiter would take a second claim with the same
+        // time for a copy, and not record it.
         self.sent_at = now.max(self.sent_at + Duration::from_nanos(1));
         if *side != self.side {
             self.change_side(side);
@@ -97,7 +99,10 @@ impl Claimant {
         if mutant!(LateRenewalCounts) && answer.ruling == Ruling::Renewed {
             is_granted = true;
         }
+        // An answer to a claim from before `since` is about another side.
         if is_granted && answer.sent_at >= self.since {
+            // The arbiter counts from the claim's arrival. Counting from its departure ends the
+            // grant here first, however long the answer took.
             let mut until = answer.sent_at + (LEASE - DRIFT);
             if mutant!(GrantWithoutMargin) {
                 until += DRIFT;

@@ -83,6 +83,8 @@ impl Grants {
         })
     }
 
+    /// The ruling on a claim; the caller records it. A node's first claim has no cookie, so it is
+    /// `Stale`, and only fetches one.
     fn rule(&mut self, now: Instant, claim: &Claim) -> Ruling {
         let issued_at = claim.cookie.issued_at;
         if claim.cookie.instance != self.instance || now.since(issued_at) > COOKIE_LIFE {
@@ -93,6 +95,8 @@ impl Grants {
             self.unsure_until = now + LEASE;
             return Ruling::Stale;
         }
+        // The claimant's own grant is replaced by this claim. An empty side is a release, which is
+        // kept only so that a delayed older claim is recognised.
         let is_rival = |(holder, entry): (&Member, &Entry)| {
             *holder != claim.from && !entry.side.is_empty() && entry.side.is_disjoint(&claim.side)
         };

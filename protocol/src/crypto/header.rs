@@ -226,6 +226,7 @@ impl Header {
             });
         }
         let suite = version & 0x0f;
+        // This also rejects both flags together: a relayed datagram is for all members.
         if *flags > Self::FLAG_RELAYED {
             return Err(HeaderError::Reserved);
         }

@@ -97,6 +97,7 @@ impl Handshake {
     fn take(&mut self) -> HandshakeState {
         let blank = build(Role::Initiator, &Key::default(), &[], &Key::default());
         let state = std::mem::replace(&mut *self.0, blank);
+        // Keeps the compiler from removing the overwrite as a dead store.
         black_box(&self.0);
         state
     }

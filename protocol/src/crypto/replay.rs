@@ -93,6 +93,8 @@ impl ReplayWindow {
     /// authentic.
     pub fn mark(&mut self, number: u64) {
         if number > self.highest {
+            // The words that the window moves into still hold the bits of old numbers, which would
+            // make new packets look like replays.
             let mut words_ahead = number / 64 - self.highest / 64;
             if mutant!(WindowNotCleared) {
                 words_ahead = 0;

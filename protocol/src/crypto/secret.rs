@@ -80,6 +80,8 @@ impl ClusterSecret {
         secret
     }
 
+    /// Not inlined, so that its copies of keys lie below the stack frame of `new`, where
+    /// `wipe_stack` reaches them.
     #[inline(never)]
     fn derive(protection: &Protection, cluster_name: &str) -> Self {
         let key = protection.key().map_or(&[][..], |key| key.0.as_slice());

@@ -163,6 +163,9 @@ impl Assembled {
 }
 
 impl Reassembly {
+    /// Appends a fragment. A slice keeps its whole frame allocated, so only large frames are
+    /// sliced, up to twice the message's length. Other fragments are copied. After two of those in
+    /// a row, the whole message moves to one buffer, which avoids an allocation for each.
     fn add(&mut self, frame: &Bytes, bytes: &[u8]) {
         self.len += bytes.len();
         let is_large = frame.len() >= Assembler::LARGE_FRAME_BYTES;

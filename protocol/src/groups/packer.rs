@@ -272,6 +272,8 @@ impl Packer {
                 self.advance(class, left);
                 continue;
             }
+            // The message does not fit the rest of this frame. If it fits an empty one, it waits
+            // for that and needs no reassembly.
             let starts_later = offset == 0 && WHOLE_HEAD_BYTES + left <= whole_max;
             if starts_later || room < FRAGMENT_HEAD_BYTES + left.min(PIECE_BYTES_MIN) {
                 break;

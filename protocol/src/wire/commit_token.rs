@@ -181,6 +181,7 @@ impl CommitToken {
         for entry in &self.entries {
             out.put_member(entry.member);
             let start = out.len();
+            // The report's length, filled in below. It stays zero if there is no report yet.
             out.put_u16(0);
             if let Some(report) = &entry.report {
                 report.encode(out);

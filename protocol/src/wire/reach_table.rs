@@ -40,6 +40,7 @@ impl Marks {
         let mut left = self.0;
         std::iter::from_fn(move || {
             let index = left.trailing_zeros();
+            // Clears the lowest set bit, or ends the iteration if there is none.
             left &= left.checked_sub(1)?;
             Some(index as usize)
         })
@@ -203,6 +204,7 @@ impl ReachTable {
                     .into_iter()
                     .filter(|(_, marks)| *marks != Marks::default())
             };
+            // Most rows name the same ring, so it is written only where it changes.
             let new_ring = row
                 .ring
                 .filter(|&ring| last_ring.replace(ring) != Some(ring));
@@ -260,6 +262,7 @@ impl ReachTable {
                 0 => None,
                 _ => last_ring,
             };
+            // Skip the bit maps of a later version, to find the start of the next row.
             for _ in 0..(flags & FLAGS_UNKNOWN).count_ones() {
                 Marks::decode(from, count)?;
             }

@@ -72,11 +72,15 @@ impl FairQueue {
                 .expect("the program that may send a large message has turns");
             let entry_bytes = WHOLE_HEAD_BYTES + self.queues.get(&client).map_or(0, Queue::left);
             if self.turn_bytes > 0 && self.turn_bytes + entry_bytes > room {
+                // The client has used its turn. The first entry of a turn is exempt, or a message
+                // larger than a frame would never be sent.
                 self.turns.rotate_left(1);
                 self.turn_bytes = 0;
             } else if entry_bytes <= room || self.may_split(client) {
                 break client;
             } else {
+                // Another client is sending fragments. This one now waits in `large`, and `advance`
+                // puts it back.
                 self.turns.pop_front();
             }
         };
