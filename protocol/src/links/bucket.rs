@@ -42,6 +42,7 @@ impl Bucket {
         match u32::try_from(earned) {
             Ok(earned) if earned < self.burst - self.left => {
                 self.left += earned;
+                // Not `now`: frequent calls would then discard each partly earned token.
                 self.counted += self.refill * earned;
             }
             _ => {
@@ -135,6 +136,8 @@ impl Attempts {
         is_limited: bool,
     ) -> Result<(), DatagramError> {
         let Member { node, boot } = from;
+        // A number of the ended session cannot simply be dropped as a replay. The sender may be a
+        // restored snapshot, which needs an answer to learn that it must restart.
         let is_allowed = if self.has_used(boot, number) {
             self.repeats.take(now)
         } else {

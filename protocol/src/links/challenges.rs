@@ -48,6 +48,7 @@ impl Challenges {
     /// Issues a challenge for a datagram of at least the base size (`base`) or for a smaller one.
     pub(super) fn issue(&mut self, now: Instant, base: bool) -> Challenge {
         let mut challenge = self.next.max(Challenge(now.as_nanos()));
+        // The lowest bit records the size of the datagram, and adding one flips it.
         if challenge.is_base() != base {
             challenge.0 = challenge.0.saturating_add(1);
         }

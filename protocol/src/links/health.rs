@@ -252,6 +252,8 @@ impl Health {
         };
         let deadline = stall.counts_from(self.echoed.issued()) + stall.hold + limits.silence;
         let after_pause = limits.end_of_wait_after_pause();
+        // This only chooses the reported cause. A peer that was heard shortly before the deadline
+        // is running, but does not get this node's pings.
         let still_sends = self.heard > after_pause.max(deadline - limits.silence / LATE_SHARE);
         Some(Expiry {
             at: deadline.max(after_pause),

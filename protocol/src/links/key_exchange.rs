@@ -137,6 +137,7 @@ impl KeyExchange {
         };
         opener.keys = Some(keys);
         self.due = Instant::NEVER;
+        // The peer may have switched keys while the grant was in flight. Then ask again.
         self.on_announced(local.now, opener, self.announced);
         true
     }
@@ -152,9 +153,12 @@ impl KeyExchange {
         let Some(held) = opener.keys.as_ref().map(SenderKeys::number) else {
             return;
         };
+        // This node has the keys `held` and `held + 1`. A peer beyond them has retired both.
         if self.announced.key > held.saturating_add(1) {
             opener.keys = None;
         }
+        // Ask even if the second key still works, so that the peer's next switch loses no frames. A
+        // pending request keeps its retry time.
         if self.announced.key > held && self.due == Instant::NEVER {
             self.due = now;
         }
@@ -234,6 +238,8 @@ pub(super) fn handshake(
     members: [Member; 2],
     ephemeral: &Key,
 ) -> Handshake {
+    // The handshake fails unless both sides have the same prologue. So its messages cannot be
+    // replayed between other nodes or incarnations.
     let mut prologue = b"totem sender keys 1".to_vec();
     prologue.push(cluster.suite().code());
     for member in members {

@@ -158,6 +158,8 @@ impl PathMtu {
         } else {
             now + wait
         };
+        // Repeat a probe only after a later ping was answered. Until then it may be queued at a
+        // slow port.
         let is_due = |asked: &&Asked| asked.challenge.is_none_or(|challenge| challenge < echoed);
         let sizes: Vec<_> = self
             .asked
@@ -165,6 +167,8 @@ impl PathMtu {
             .filter(is_due)
             .map(|asked| asked.size)
             .collect();
+        // A probe counts as lost only if a small ping after it is answered. The first attempt
+        // usually succeeds, so that ping is added only once a probe has gone unanswered.
         self.is_followed &= sizes.is_empty();
         let must_follow =
             !self.is_followed && self.asked.iter().any(|asked| asked.challenge.is_some());
@@ -208,6 +212,8 @@ impl PathMtu {
         }
         let in_use = |asked: &Asked| asked.size == self.mtu && asked.losses >= LOSSES_IN_USE;
         if self.asked.iter().any(in_use) {
+            // The path has shrunk without an MTU report. Only the base size is known to pass, so
+            // the search starts again from there.
             self.limit = self.mtu;
             self.mtu = self.base;
         }
@@ -245,6 +251,7 @@ impl PathMtu {
     /// Sizes to try between `low`, which passes, and `high`, which may not.
     fn between(&self, low: usize, high: usize) -> Vec<usize> {
         let inside = |size: &usize| low < *size && *size < high;
+        // Nothing is known yet: try the two likeliest sizes before all others.
         if low == self.base && high > self.most {
             return [USUAL, self.most].into_iter().filter(inside).collect();
         }
@@ -289,8 +296,10 @@ impl PathMtu {
         else {
             return;
         };
+        // If this size passes, smaller ones need no test.
         self.asked.retain(|asked| asked.size > size);
         self.mtu = self.mtu.max(size);
+        // A size that failed earlier passes now. The path has changed, so its limit is unknown.
         if size >= self.limit {
             self.limit = self.most + 1;
         }
@@ -303,6 +312,8 @@ impl PathMtu {
         let mtu = mtu.max(self.base);
         self.limit = self.limit.min(mtu + 1);
         self.asked.retain(|asked| asked.size <= mtu);
+        // A report describes one hop. That is enough to lower the size, but a larger one must be
+        // probed, because a later hop may carry less.
         if mtu < self.mtu {
             self.mtu = mtu;
         } else if mtu > self.mtu && mtu <= self.most {

@@ -192,6 +192,9 @@ impl Prober {
     }
 
     /// When the next hello or heartbeat is due.
+    ///
+    /// The more reason there is to doubt the link, the shorter the interval; see the table at the
+    /// top. Urgent heartbeats are scheduled in `usual`, so they override `confidence`.
     pub(super) fn next(&self, confidence: Confidence) -> Instant {
         self.silent.unwrap_or(match confidence {
             Confidence::High if self.urgent == 0 && self.last >= self.watched_until => {
@@ -300,6 +303,7 @@ impl Prober {
             self.hello_wait = RETRY;
             self.plan(self.usual.min(now + RETRY + timeouts.pacing.routine()));
         }
+        // Go below `HELLOS_QUICK` again, but keep the position in the cycle of small hellos.
         self.count %= SMALL_EVERY;
     }
 

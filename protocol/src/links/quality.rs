@@ -150,6 +150,8 @@ const LOSSY_OVER: u32 = WHOLE / 50;
 const LOSSY_GAPS: u32 = 4;
 
 impl Evidence {
+    /// The sum is capped a little above `limit`, so that a long bad period takes no longer to work
+    /// off than a short one.
     fn add(&mut self, weight: u32, limit: u32) {
         self.0 = self.0.saturating_add(weight).min(limit + limit / 4);
     }
@@ -169,7 +171,10 @@ impl Evidence {
 }
 
 impl Direction {
+    /// Records that `lost` frames are missing and `came` frames have arrived.
     fn count(&mut self, lost: u32, came: u32) {
+        // A long gap on a link that was clean is an outage, and stays out of the loss rate that
+        // administrators see. It still counts as evidence, so that repeated gaps show.
         let is_outage = lost > LOST_MAX && self.evidence.0 == 0 && self.lost < DOUBTFUL_LOST;
         let lost = lost.min(LOST_MAX);
         self.evidence.add(LOSS_WEIGHT * lost, LOSS_LIMIT);
@@ -189,6 +194,7 @@ impl Direction {
 
     /// A frame that was counted as lost has arrived late: corrects the count.
     fn find(&mut self) {
+        // Once to undo the loss, and once for the arrival.
         self.evidence.take(2 * LOSS_WEIGHT);
         self.recovery
             .add(LOST_RELAPSES + CAME_RECOVERS, RECOVERY_LIMIT);
@@ -203,6 +209,7 @@ impl Direction {
 impl QualityEstimator {
     /// The counters for the next frame to the peer.
     pub(super) fn number(&mut self) -> Tally {
+        // Skip zero, which marks a frame that is not counted.
         self.sent = self.sent.wrapping_add(1).max(1);
         Tally {
             sent: self.sent,
@@ -248,13 +255,17 @@ impl QualityEstimator {
             self.reported = None;
             return;
         }
+        // The other direction: two reports of the peer show how many frames this node has sent in
+        // between, and how many of them have arrived.
         if let Some(before) = self.reported {
             let numbered = tally.seen.wrapping_sub(before.seen);
             let came = tally.received.wrapping_sub(before.received);
+            // The difference is negative: this report was overtaken by a later one.
             if numbered > u32::MAX / 2 {
                 return;
             }
             self.to.count(numbered.saturating_sub(came), came);
+            // More arrivals than new numbers: frames that counted as lost were only reordered.
             let found = came.saturating_sub(numbered).min(LOST_MAX);
             self.to.recovery.add(LOST_RELAPSES * found, RECOVERY_LIMIT);
         }
@@ -345,12 +356,13 @@ impl QualityEstimator {
     /// over for that long.
     pub(super) fn evaluate_losses(&mut self, now: Instant) -> Option<bool> {
         let most = self.from.lost.max(self.to.lost);
-        let turns = if self.reported_lossy {
+        // Two thresholds, so that a loss rate near one of them does not toggle the warning.
+        let has_crossed_threshold = if self.reported_lossy {
             most < LOSSY_OVER
         } else {
             most >= LOSSY
         };
-        if !turns {
+        if !has_crossed_threshold {
             self.lossy = None;
             self.from.gaps = 0;
             self.to.gaps = 0;

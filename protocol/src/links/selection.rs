@@ -229,6 +229,7 @@ impl Selection {
 
     /// Reports the quality of the best link, if it has changed.
     pub(super) fn report_quality(&mut self, local: &mut Endpoint, links: &[Link]) {
+        // A disconnected link carries no frames, so its quality must not hide that of the others.
         let connected = links.iter().filter(|link| link.is_connected()).count();
         let links = links
             .iter()
