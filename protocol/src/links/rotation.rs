@@ -37,7 +37,7 @@ pub struct TokenVisit<'a> {
     /// The token is behind a queue of the ring's own frames. Pings are, too, so the silence of a
     /// member ends no session.
     pub awaits_queue: bool,
-    /// The last time at which this node retransmitted a frame twice in a row. A path may carry less
+    /// When this node last resent a large frame that kept being lost. A path may carry less
     /// than before.
     pub repeated_at: Instant,
     /// A member has more to send than it may.

@@ -80,7 +80,7 @@ pub(crate) struct Common {
     third_last_visit: Instant,
     /// Frames that did not arrive, and what helped.
     pub(crate) progress: Progress,
-    /// The last time at which this node retransmitted a frame twice in a row.
+    /// When this node last resent a large frame that kept being lost.
     pub(crate) repeated_at: Instant,
     /// The nodes with which this node wanted to merge when it abandoned the installed ring.
     pub(crate) tried: Vec<Member>,
@@ -168,6 +168,7 @@ impl Common {
     /// for a burst of joins. Returns whether the choice is left to [`Timer::Choice`].
     pub(crate) fn defers_choice(&mut self) -> bool {
         let pacing = self.settings.pacing();
+        // While many different links are missing, the search is slow and soon outdated.
         let wait = if self.reach.is_fragmented() {
             pacing.routine()
         } else {
@@ -302,6 +303,8 @@ impl Common {
     /// together, or 0.
     pub(crate) fn next_frame(&mut self, seq: Seq, before: usize) -> Option<Slot> {
         let frame_bytes = self.frame_bytes();
+        // A delivered message may keep a large frame allocated. If that were cut from the pool, it
+        // would keep a whole chunk, beyond the assembler's memory bound.
         let is_large = frame_bytes.min(self.packer.queued_bytes()) >= Assembler::LARGE_FRAME_BYTES;
         let mut own = BytesMut::with_capacity(if is_large { frame_bytes } else { 0 });
         if !is_large {
@@ -592,6 +595,9 @@ pub struct Visits {
 }
 
 /// The routing of a frame that is sent in this way, and otherwise with `routing`.
+///
+/// A routing that already uses all links stays as it is, because it also avoids segmentation
+/// offload.
 fn routing_in(way: Way, routing: Routing) -> Routing {
     match (way, routing) {
         (Way::Usual, _) | (_, Routing::Redundant | Routing::Retransmitted) => routing,

@@ -103,6 +103,8 @@ impl State {
                 _ => self.on_given_up(common, from, token.ring, token.hop.into()),
             };
         }
+        // A duplicate: the predecessor does not know that the token has arrived. Without an answer,
+        // it would take a slow disk further along the ring for a loss on this hop.
         if let Some(retransmitter) = self.any_token()
             && retransmitter.ring() == token.ring
             && retransmitter.accepted() >= token.hop.into()
@@ -126,6 +128,8 @@ impl State {
         ring: RingId,
         hop: u64,
     ) -> Step {
+        // Blame the sender's successor only if nothing here shows that tokens pass that hop:
+        // neither a full rotation of the installed ring, nor a token with a later counter.
         let has_rotated = matches!(self, Self::Operational(operational) if operational.has_rotated);
         if !has_rotated
             && let Some(retransmitter) = self.any_token()
@@ -181,6 +185,7 @@ impl State {
     pub(super) fn on_peer_up(&mut self, common: &mut Common, member: Member) -> Step {
         common.reach.up(member, common.now);
         match self {
+            // All configured peers are up, so there is nobody left to wait for.
             Self::Listen if common.reach.peers().count() >= common.settings.peers => {
                 Step::gather(GatherCause::Started)
             }

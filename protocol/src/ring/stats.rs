@@ -99,6 +99,7 @@ impl FrameCounts {
 impl RingStats {
     pub(crate) fn count_gather(&mut self, cause: GatherCause) {
         self.gather_entered += 1;
+        // Only the first cause has ended a ring. Later ones end attempts to form the next.
         if self.gathers_in_a_row == 0 {
             self.given_up = Some(cause);
         }

@@ -137,10 +137,13 @@ impl Congestion {
     /// The token has arrived: adapts the window, and counts the token's mark down. An unused window
     /// is halved after each token hold.
     pub(crate) fn on_visit(&mut self, now: Instant, token: &mut Token, conditions: Conditions) {
+        // The first member to get a new ring's token supplies the initial estimate.
         if token.shortest.is_zero() {
             token.shortest = self.base;
             token.unloaded = self.base;
         }
+        // Only a window that is used shows what the path carries. An unused one decays to the
+        // initial size, and may double again from there (RFC 7661).
         if self.sent >= self.window / 2 {
             self.validated_at = now;
         } else if now.since(self.validated_at) >= conditions.token_hold {
@@ -160,6 +163,8 @@ impl Congestion {
                     / INCREASE_DIVISOR
                     / usize::from(self.members.max(1)),
             );
+            // A member has missed many frames. Shrink to 70 % of what was really sent: the window
+            // may be much larger, and cutting that would not reduce the load.
             if token.congestion > 0 && self.recovery == 0 {
                 self.window = self.window.min(self.sent * 7 / 10).max(WINDOW_MIN);
                 self.threshold = self.window;
@@ -206,6 +211,8 @@ impl Congestion {
             self.window
                 .max(scale(used).midpoint(used) + FRAME_BYTES_USUAL)
         };
+        // Grow by one frame after a loss (congestion avoidance), and otherwise to at most twice
+        // what was sent (slow start). This limit never shrinks the window.
         let most = if self.window >= self.threshold {
             used + FRAME_BYTES_USUAL
         } else {

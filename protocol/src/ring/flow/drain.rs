@@ -45,6 +45,8 @@ pub(crate) struct Drain {
 impl Drain {
     /// The token has arrived, and will be overdue at that time.
     pub(crate) fn on_visit(&mut self, common: &mut Common, overdue: Instant) {
+        // In a large ring, a token that took half its timeout shows overloaded members. Tell the
+        // others, who still wait for it, so that they do not declare it lost.
         let absence = common.now.since(common.visits.last);
         let is_first_visit = self.overdue == Instant::ZERO;
         let mut is_slow = !is_first_visit && absence >= common.token_timeout() / 2;
@@ -79,6 +81,7 @@ impl Drain {
         }
     }
 
+    /// This node has seen evidence of a queue itself: it waits, and reports that in the roll call.
     fn on_sign(&mut self, common: &mut Common) {
         self.reports_until = common.now + common.token_timeout() / SIGN_DIVISOR;
         self.wait(common);
@@ -87,6 +90,8 @@ impl Drain {
     /// A member has seen a sign of the queue just now: the token timeout begins again.
     pub(crate) fn wait(&mut self, common: &mut Common) {
         let timeout = common.token_timeout();
+        // A new wait needs a visit of the token since the last one began. Otherwise further reports
+        // could restart the limit, and keep a ring without a token for ever.
         if !self.is_awaited(common.now) && self.began != common.visits.last {
             self.began = common.visits.last;
             warn!(

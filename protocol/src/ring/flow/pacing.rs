@@ -175,6 +175,8 @@ impl Pacer {
     /// A message was queued.
     pub(crate) fn on_queued(&mut self, now: Instant) {
         self.queued_at = now;
+        // A second message before the first was sequenced: the clients do not wait for each
+        // delivery, so treat them as a stream.
         if std::mem::replace(&mut self.has_queued, true) {
             self.expect_more(now);
         }
@@ -196,6 +198,7 @@ impl Pacer {
     /// This node has sequenced frames up to `seq`.
     pub(crate) fn on_sequenced(&mut self, seq: Seq) {
         if !self.has_sent {
+            // Once in each visit. If the sender has changed, `set_last` restores the full count.
             self.turn_visits /= 2;
         }
         self.has_sent = true;
@@ -211,6 +214,8 @@ impl Pacer {
 
     /// A frame has arrived that is newer than all others.
     pub(crate) fn on_frame(&mut self, seq: Seq, sender: NodeId) {
+        // Count the members that have sent since the token left. After two, `holder` knows that the
+        // token keeps moving, and no request is needed.
         if seq > self.forwarded && (self.senders == 0 || sender != self.last.sender) {
             self.senders = self.senders.saturating_add(1);
         }

@@ -105,6 +105,8 @@ impl Progress {
         };
         let waited = now.since(wait.since);
         let paused = now.since(wait.tried_at);
+        // Both limits must be reached. A fast ring uses up the tries in a short outage, and a slow
+        // token uses up the time with hardly any tries.
         if waited >= timeout && wait.tries >= if is_lossy { TRIES_LOSSY } else { TRIES } {
             return (Action::GiveUp, *wait);
         }
@@ -151,6 +153,8 @@ impl Progress {
         };
         let streak = self.streaks.entry(sender).or_insert_with(first);
         streak.repaired_at = now;
+        // Count only repairs that are spaced in time, so that one burst of losses does not change
+        // how all frames are sent.
         if streak.way != wait.way {
             *streak = first();
         } else if now.since(streak.counted_at) >= timeout / STREAK {
@@ -170,6 +174,7 @@ impl Progress {
         };
         let path = (remedy.sender, remedy.receiver);
         let kept = self.remedies.entry(path).or_insert(unknown);
+        // A remedy in force is only escalated. After it has expired, a cheaper one may do.
         kept.way = if now < kept.until {
             kept.way.max(way)
         } else {

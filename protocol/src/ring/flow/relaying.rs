@@ -63,6 +63,7 @@ impl Relaying {
     pub(crate) fn on_requests(&mut self, ring: RingId, token: &Token) {
         for range in token.rtr.iter().filter(|range| range.ring == ring) {
             let end = range.first.0.saturating_add(range.count.into());
+            // The number of frames that are both in this request and in the batch.
             let common = |batch: &Range<u64>| {
                 batch
                     .end
@@ -90,6 +91,8 @@ impl Relaying {
         self.recent
             .push_front(last.next().0.saturating_sub(count.into())..last.next().0);
         self.sent = self.sent.saturating_add(count);
+        // A sample is complete. With too many losses, send the next batches directly, and for twice
+        // as long each time, because each new attempt loses frames again.
         if self.sent >= SAMPLE_FRAMES {
             let permille = u64::from(self.requested) * 1_000 / u64::from(self.sent);
             if permille > REQUESTED_PERMILLE_MAX {

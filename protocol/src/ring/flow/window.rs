@@ -121,6 +121,7 @@ impl Flow {
         if unstable.saturating_add(u64::from(window_size)) > store_room {
             return 0;
         }
+        // The token's counters still include this node's share from its last visit.
         let others = token.fcc.saturating_sub(self.sent);
         let free = window_size.saturating_sub(others);
         let waiting = u64::from(token.backlog.saturating_sub(self.backlog)) + u64::from(backlog);

@@ -84,6 +84,8 @@ impl Graph {
         }
     }
 
+    /// The best clique of `among`. Damped nodes are left out if the others have quorum by their own
+    /// votes. The quorum device does not count for that, because it may vote for another partition.
     fn best(&self, among: u128) -> u128 {
         if among & self.damped != 0 {
             let group = self.best_by_links(among & !self.damped);
@@ -94,6 +96,8 @@ impl Graph {
         self.best_by_links(among)
     }
 
+    /// The best clique without poor links, if it has quorum by its own votes. Otherwise poor links
+    /// and the quorum device count, too: an unreliable ring is better than no quorum.
     fn best_by_links(&self, among: u128) -> u128 {
         let good: Vec<u128> = self
             .links
@@ -117,6 +121,9 @@ impl Graph {
 }
 
 /// Whether a ring of members with these stakes has quorum.
+///
+/// All members report the same quorum device, so its votes count once. The lowest `needed` counts;
+/// a member whose row is unknown has the maximum, and so no effect on it.
 pub(crate) fn has_quorum(stakes: impl Iterator<Item = Stake>, with_device: bool) -> bool {
     let mut votes = 0_u32;
     let mut device = 0;
@@ -171,6 +178,8 @@ impl<'a> Search<'a> {
             .indices()
             .filter(in_all)
             .fold(0, |core, index| core | bit(index));
+        // Two greedy results first, in case the search runs out of steps: one of all nodes, and one
+        // that keeps the current members together.
         self.consider(core | self.without_the_weakest(among & !core));
         let incumbents = among & self.graph.incumbents & !core;
         self.consider(core | self.without_the_weakest(incumbents));
@@ -187,6 +196,8 @@ impl<'a> Search<'a> {
             }
             return;
         }
+        // Each maximal clique contains the pivot or a node that is not linked to it, so only those
+        // are tried. The pivot with the most links leaves the fewest.
         let links_into = |index: &usize| (row(self.links, *index) & open).count_ones();
         let pivot = Marks(open | done)
             .indices()
@@ -204,6 +215,7 @@ impl<'a> Search<'a> {
         }
     }
 
+    /// Keeps the clique `group` if it scores higher than the best one so far.
     fn consider(&mut self, group: u128) {
         let graph = self.graph;
         let doubts = Marks(group)
@@ -247,6 +259,7 @@ impl<'a> Search<'a> {
     }
 }
 
+/// The neighbours of a node, as bits, without the node itself.
 fn row(rows: &[u128], index: usize) -> u128 {
     rows.get(index).map_or(0, |row| row & !bit(index))
 }

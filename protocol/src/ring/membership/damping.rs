@@ -83,6 +83,7 @@ impl Damping {
         new: &[Member],
         missed: impl Iterator<Item = Member>,
     ) -> Vec<FlapRecord> {
+        // Only a stall is penalised. A member that crashed or lost its link may return at once.
         let penalty = if self.has_stalled { STALL_LOSSES } else { 0 };
         let mut records = self.records.clone();
         for record in records.values_mut() {
@@ -140,6 +141,7 @@ impl Damping {
         let until = match &self.apart {
             // More members may turn out to be on the other side of the same stall.
             Some(last) if self.has_stalled => last.until,
+            // A repeated stall gets the longest wait, and a first one 7.5 s.
             Some(last) if now.since(last.until) < FORGOTTEN => now + WAIT_MAX,
             _ => now + WAIT_MAX * 3 / 8,
         };
@@ -255,6 +257,8 @@ fn lose(record: &mut FlapRecord, penalty: u8) {
     record.age_ms = 0;
 }
 
+/// Records that `member` is in the ring again. A new incarnation starts without losses, because the
+/// restart may have fixed the fault.
 fn join(record: &mut FlapRecord, member: Member) {
     let losses = if record.member == member {
         record.losses

@@ -71,6 +71,8 @@ impl PeerState {
         false
     }
 
+    /// `may_be_blamed`: the node was a member of the ring that has ended, so a bad link to it may
+    /// be the cause. Of otherwise equal rings, one without that link is then preferred.
     pub(super) fn on_gather(&mut self, may_be_blamed: bool) {
         self.role = match self.quality {
             Quality::Doubtful | Quality::Suspect if may_be_blamed => Role::Doubted,

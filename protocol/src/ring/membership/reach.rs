@@ -270,6 +270,8 @@ impl Reach {
             .is_some_and(|last| last.is_fragmented)
     }
 
+    /// The selection among `members`. The clique search is repeated only if they or the rows have
+    /// changed.
     fn select(&mut self, members: &[Member]) -> &MemberSelection {
         let members = &members[..members.len().min(MEMBERS_MAX)];
         let select = || MemberSelection::new(&self.rows, self.me, members);
@@ -283,6 +285,8 @@ impl Reach {
         self.selection.insert(selection)
     }
 
+    /// Derives this node's row from the peers' states. It gets a new version, so that it replaces
+    /// the copies at other nodes.
     fn write_own_row(&mut self) {
         let list = |is_listed: fn(&PeerState) -> bool| {
             let peers = self.peers.values().filter(|peer| is_listed(peer));

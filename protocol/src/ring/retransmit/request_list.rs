@@ -38,7 +38,9 @@ pub(crate) fn watch(common: &mut Common, token: &mut Token) -> Step {
         Some(missing) if missing.is_final && missing.node == me => {
             return Step::gather(GatherCause::Stalled);
         }
+        // Another member has given up. The token must still go on, so that the rest learn that.
         Some(missing) if missing.is_final => give_up(common, missing),
+        // Record this node's side, in case the ring has to split over this frame.
         Some(missing) if installed.queue.has(missing.seq) => {
             missing.holders.insert(position(common));
         }
@@ -48,6 +50,7 @@ pub(crate) fn watch(common: &mut Common, token: &mut Token) -> Step {
     Step::Stay
 }
 
+/// Applies a remedy, and reports it unless it was reported before.
 fn keep(common: &mut Common, remedy: Remedy) {
     if common.progress.keep(common.now, remedy) {
         common.outputs.push_back(Output::Remedied(remedy));
@@ -114,6 +117,7 @@ pub(crate) fn serve(common: &mut Common, token: &mut Token, ring: RingId, most: 
     // the other links.
     asked.sort_unstable();
     for range in asked {
+        // In recovery, members from other old rings use the same list. Pass their requests on.
         if range.ring != ring {
             if token.rtr.len() < RTR_MAX {
                 token.rtr.push(range);
@@ -135,6 +139,7 @@ pub(crate) fn serve(common: &mut Common, token: &mut Token, ring: RingId, most: 
             let is_served = served < most || missing.is_some_and(|missing| missing.seq == seq);
             if is_served {
                 common.stats.resent += 1;
+                // A large frame was lost repeatedly, so the links should test the path MTU.
                 if way > Way::Usual && frame.len() > FRAME_BYTES_LEAST {
                     common.repeated_at = common.now;
                 }
@@ -182,6 +187,8 @@ pub(crate) fn request(common: &mut Common, token: &mut Token, lacking: &[Seq]) {
     let ring = common.installed.ring;
     let now = common.now;
     let timeout = common.token_timeout();
+    // The awaited frame has arrived. If its sender's frames keep needing the same way of
+    // retransmission, tell the sender through the token to send all frames that way.
     if let Some(wait) = common.progress.on_lacking(lacking.first().copied())
         && let Some(slot) = common.installed.queue.get(wait.seq)
         && let sender = slot.head.sender
@@ -257,12 +264,15 @@ fn is_asked(ranges: &[RetransmitRange], ring: RingId, seq: Seq) -> bool {
         .any(|range| range.ring == ring && covers(range))
 }
 
+/// Whether `seq` can be appended to the last range, and so needs no room in the list.
 fn extends_last(token: &Token, ring: RingId, seq: Seq) -> bool {
     token.rtr.last().is_some_and(|last| {
         last.ring == ring && last.count < u16::MAX && seq.0 == last.first.0 + u64::from(last.count)
     })
 }
 
+/// Adds a request. If the list is full, it is dropped; the member that lacks the frame repeats it
+/// at a later visit.
 fn ask(token: &mut Token, ring: RingId, seq: Seq) {
     if extends_last(token, ring, seq) {
         if let Some(last) = token.rtr.last_mut() {

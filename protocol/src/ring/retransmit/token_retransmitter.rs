@@ -207,6 +207,8 @@ impl TokenRetransmitter {
 
     /// Forwards a commit token to the next member, and retransmits it until there is a sign that it
     /// has arrived.
+    ///
+    /// No frame counts as such a sign, which is why the highest possible `Seq` is passed.
     pub(crate) fn pass(&mut self, common: &mut Common, hop: u64, frame: Bytes) {
         self.pass_over(
             Routing::Redundant,
@@ -241,6 +243,9 @@ impl TokenRetransmitter {
         self.pass_over(routing, pace, common, hop, seq, frame);
     }
 
+    /// Sends the token to the successor, keeps a copy, and schedules the first retransmission for
+    /// when the token should be back at this `pace`. A ring of one cannot lose it, and keeps no
+    /// copy.
     fn pass_over(
         &mut self,
         routing: Routing,
@@ -310,6 +315,8 @@ impl TokenRetransmitter {
             .map_or(Duration::ZERO, |retained| retained.unanswered)
     }
 
+    /// Stops retransmitting to the successor. The token is kept, because `stuck_token` sends it to
+    /// the other members to find out which end is at fault.
     pub(crate) fn give_up(&mut self) {
         if let Some(retained) = &mut self.retained {
             retained.is_given_up = true;
@@ -386,6 +393,7 @@ impl TokenRetransmitter {
         };
         common.trace.meet(Point::TokenResent);
         let is_needed = retained.pace.is_needed();
+        // Capped, so that a pause of this node does not count against the successor.
         retained.unanswered += common
             .now
             .since(retained.sent_at)
@@ -418,8 +426,8 @@ impl TokenRetransmitter {
         }
         let to = Destination::Node(self.successor);
         let frame = retained.frame.clone();
-        let is_question = retained.copies == 2 && !is_needed;
-        if !is_question {
+        let only_wants_ack = retained.copies == 2 && !is_needed;
+        if !only_wants_ack {
             self.lost_at = Some(common.now);
         }
         if common.now < retained.detour_at {
@@ -430,7 +438,7 @@ impl TokenRetransmitter {
             // Two copies are lost, perhaps because of their size, so send small fragments.
             common.send_again(to, frame, retained.copies);
         } else {
-            let routing = if is_question {
+            let routing = if only_wants_ack {
                 Routing::Redundant
             } else {
                 Routing::Retransmitted

@@ -86,6 +86,7 @@ impl Operational {
         common.timers.clear();
         let now = common.now;
         let installed = &common.installed;
+        // A member that has installed the ring earlier may have sent frames already.
         let newest = installed.queue.get(installed.high_seen);
         let last = LastFrame {
             seq: newest.map_or(Seq(0), |slot| slot.head.seq),
@@ -210,6 +211,7 @@ impl Operational {
         self.held = Some(token);
     }
 
+    /// What the pacer needs to decide whether the token may be held here.
     fn situation(&self, common: &Common, token: &Token) -> Situation {
         let lacks = !rules::lacks_nothing(token) || common.installed.queue.aru() < token.seq;
         Situation {
@@ -321,6 +323,7 @@ impl Operational {
         self.seq_prev = token.seq;
         self.aru_prev = token.aru;
         self.stable_prev = common.installed.stable;
+        // The token leaves for the second time, so it has passed every hop.
         if self.passed_at.replace(common.now).is_some() {
             self.has_rotated = true;
             common.stuck = None;
@@ -369,14 +372,16 @@ impl Operational {
 
     /// How soon the token is expected back, which decides when and how it is retransmitted.
     fn pace(&self, common: &Common, token: &Token) -> Pace {
-        let is_home = self.pacer.sent_last(token.seq);
-        let is_wanted = is_home && (self.pacer.others_sent() || self.is_requested());
+        // Only the last sender holds the token. If that is this node, the token comes straight
+        // back, and a delay means a loss. Otherwise it may be held, unless a member needs it.
+        let sent_last = self.pacer.sent_last(token.seq);
+        let is_wanted = sent_last && (self.pacer.others_sent() || self.is_requested());
         let lacks = !rules::lacks_nothing(token) || self.waits_for_stability(common);
         if token.backlog > 0 && self.lossless_visits >= LOSSLESS_VISITS {
             Pace::Saturated
         } else if is_wanted || lacks || token.backlog > 0 {
             Pace::Busy
-        } else if is_home && common.installed.stable < token.seq {
+        } else if sent_last && common.installed.stable < token.seq {
             Pace::Proof
         } else {
             Pace::Idle
@@ -456,6 +461,7 @@ impl Operational {
             Timer::TokenLoss => return Step::gather(GatherCause::TokenLost),
             Timer::MergeDetect => return self.merge.on_timeout(common),
             Timer::Choice => return self.merge.consider(common),
+            // One timer has two uses: the holder ends its hold, and any other member asks again.
             Timer::TokenHold if self.held.is_some() => self.end_hold(common),
             Timer::TokenHold => self.repeat_request(common),
             _ => {}
@@ -593,6 +599,7 @@ fn update_aru(common: &Common, token: &mut Token) {
         token.aru = held;
         token.aru_setter = Some(me);
     }
+    // The member that lowered it has caught up, so the next sender may raise it with its frames.
     if token.aru == token.seq {
         token.aru_setter = None;
     }
@@ -602,6 +609,8 @@ fn alone(common: &Common) -> bool {
     common.installed.members.len() == 1
 }
 
+/// The flow-control limits for this visit: the ring's agreed window, and this node's
+/// `max_messages`.
 fn limits(common: &Common, token: &Token) -> FlowLimits {
     let window = common.installed.terms.window;
     let settings = &common.settings;

@@ -43,6 +43,7 @@ pub(crate) fn on_ring_end(common: &mut Common, retransmitter: &TokenRetransmitte
     common.stuck = is_unanswered(common, retransmitter).then_some(hop);
 }
 
+/// In how many rings in a row the present successor has not acknowledged the token.
 fn failures(common: &Common, retransmitter: &TokenRetransmitter) -> u8 {
     match common.stuck {
         Some(hop) if hop.successor == retransmitter.successor() => hop.rings,
@@ -67,6 +68,8 @@ pub(super) fn on_timeout(
         }
         Timer::TokenLoss if retransmitter.given_up().is_some() => {
             let me = common.me;
+            // Step 3: nobody has reacted to the copies, so this node is at fault. In a ring of two,
+            // step 1 has already excluded the only other member.
             if retransmitter.members() > 2 {
                 let mut others = retransmitter.route().to_vec();
                 others.retain(|&member| member != me);
@@ -78,6 +81,8 @@ pub(super) fn on_timeout(
     }
 }
 
+/// Retransmits the token to the successor. Once that has failed in enough rings, and for long
+/// enough in this one, the copies go to the other members instead (step 1 above).
 fn retransmit(common: &mut Common, retransmitter: &mut TokenRetransmitter) {
     let me = common.me;
     let successor = token_retransmitter::successor(retransmitter.route(), common.me);

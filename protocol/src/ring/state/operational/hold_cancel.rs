@@ -88,12 +88,16 @@ impl Operational {
         common.send_over(routing, to, frame);
     }
 
+    /// Another member requests the token. The request is remembered, because it may arrive before
+    /// the token, which must then not be held.
     pub(crate) fn on_hold_cancel(&mut self, common: &mut Common, from: Member, notice: HoldCancel) {
         if notice.ring != common.installed.ring
             || !rules::may_cancel_hold(common.installed.has_member(from))
         {
             return;
         }
+        // No member can be a whole rotation ahead of this node. Without the cap, one wrong counter
+        // would prevent every hold for the rest of the ring.
         let newest = self
             .retransmitter
             .accepted()
@@ -111,6 +115,9 @@ impl Operational {
     }
 
     /// Whether another member has requested the token, and has not been visited since.
+    ///
+    /// A request names the hop of its sender's last visit. Its next visit is one rotation later, so
+    /// the request is open until the token has passed that hop.
     pub(super) fn is_requested(&self) -> bool {
         self.requests
             .highest

@@ -157,6 +157,7 @@ impl Merge {
             },
         );
         self.announce_soon(common);
+        // The sender waits for this decision, so defer it only while the clique search is slow.
         let step = if common.reach.is_fragmented() {
             self.consider_soon(common)
         } else {
@@ -226,6 +227,7 @@ impl Merge {
         }
         self.quiet_since = None;
         common.refresh_ring_report();
+        // Choose again as soon as flap damping lets a node return.
         if let Some(freed) = common.damped().map(|damped| damped.until).min() {
             common.timers.arm_earlier(Timer::MergeDetect, freed);
         }
@@ -253,6 +255,8 @@ impl Merge {
         if !self.chosen.iter().all(agrees) {
             return Step::Stay;
         }
+        // The rest only finds the cause to report. A better ring without a new node can only be one
+        // that drops a member with a poor link.
         let foreign = self
             .chosen
             .iter()
@@ -273,6 +277,8 @@ impl Merge {
         let ring = &common.installed.members;
         let old = common.now - common.settings.merge * NOTICE_INTERVALS;
         self.notices.retain(|_, notice| notice.at >= old);
+        // The two sides of a stall stay apart by themselves only while neither has quorum. Once one
+        // has, its flap damping decides when they merge.
         let others = self
             .notices
             .values()
@@ -311,6 +317,7 @@ impl Merge {
             }
             return ring.clone();
         }
+        // Include all members of the candidates' rings, so that those merge as a whole.
         let with = ready
             .iter()
             .filter_map(|m| self.notices.get(m))
@@ -386,6 +393,8 @@ impl Merge {
         common.timers.arm_earlier(Timer::MergeDetect, due);
     }
 
+    /// Sends a merge-detect to all peers. Members of this ring need it, too, because each waits
+    /// until all have chosen the same next ring.
     fn announce(&mut self, common: &mut Common) {
         self.announced = common.now;
         self.announcements_left = self.announcements_left.saturating_sub(1);
