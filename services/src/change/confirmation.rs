@@ -78,12 +78,15 @@ impl Confirmations {
                 Goal::Key(_) => !votes.is_quorate(),
             };
             match reports.installed_except(command.goal) {
+                // Without quorum, no report proves that the change will last.
                 _ if !may_force && !votes.is_quorate() => command.give_up(out),
+                // It is installed, and `--force` is needed. Force once, and wait for the effect.
                 Some(_) if may_force && needs_force => {
                     forces |= !command.has_forced;
                     command.has_forced = true;
                     self.commands.push(command);
                 }
+                // A removal is complete only when quorum no longer depends on the removed nodes.
                 Some(removed) if !removed.iter().any(|node| reports.is_needed(*node, votes)) => {
                     out.conclude(command.client, Ok(()));
                 }
@@ -111,6 +114,7 @@ impl Confirmations {
 }
 
 impl Unconfirmed {
+    /// Tells the client that the outcome is unknown. The change itself is not undone.
     fn give_up(self, out: &mut Outbox) {
         let what = match self.goal {
             Goal::File(_) => "configuration",

@@ -82,7 +82,7 @@ pub(super) enum CheckResult {
     /// The configuration cannot be applied. The lines give the reasons.
     Bad(#[serde(with = "CutLines")] Vec<String>),
     /// The ring has no quorum, or cannot change its votes as proposed. The text gives the reason
-    /// and the way out.
+    /// and the remedy.
     NoQuorum(#[serde(with = "CutText::<REFUSAL_BYTES_MAX>")] String),
     /// These listed nodes would miss a new cluster key.
     Absent(Vec<NodeId>),

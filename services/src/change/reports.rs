@@ -141,6 +141,7 @@ impl MemberReports {
         if own.agreement.is_some() || own.version == 0 || !is_delivered {
             return None;
         }
+        // If a member has an agreement for this very text, adopt it, so that both files rank alike.
         let same_text = || self.files().filter(|file| file.digest == own.digest);
         if let Some(known) = same_text().filter_map(|file| file.agreement).max() {
             return Some(known);
@@ -191,6 +192,8 @@ impl MemberReports {
             Proposal::Key(_) if self.keys.values().any(|key| *key != self.keys[&by]) => {
                 Some(DIFFERENT_KEYS.to_owned())
             }
+            // Two files have the same version, and ours outranks the one from which the proposal
+            // was made. With its higher version, the proposal would undo the change in ours.
             Proposal::File(_) if is_rival && base.yields_to(own.version, own.agreement?) => {
                 Some(format!(
                     "node {by} has not received the latest configuration yet: retry in a moment, \
@@ -204,6 +207,7 @@ impl MemberReports {
     /// `Some` if all members have installed this, except those that it removes. They are returned.
     pub(super) fn installed_except(&self, goal: Goal) -> Option<Vec<NodeId>> {
         let reached = |node: &NodeId| self.delivered.get(node).filter(|it| goal.is_reached(it));
+        // The new node list, from any member that has it. Removed members never install the file.
         let listed = &self.members.iter().find_map(reached)?.file.nodes;
         let is_removed = |node| matches!(goal, Goal::File(_)) && !listed.contains(node);
         let mut lacking = self.members.clone();

@@ -136,6 +136,8 @@ impl<C: LoadedConfig> FileStore<C> {
             FileRequest::Check(id, subject) => {
                 let phase = CheckPhase::Waiting;
                 self.check = Some(Check { id, subject, phase });
+                // A check is refused while the last file could not be installed. The disk may have
+                // been fixed since, so try again now instead of after the backoff.
                 self.writer.retry();
             }
             FileRequest::DropCheck(id) => drop(self.take_check(id)),
@@ -228,6 +230,8 @@ impl<C: LoadedConfig> FileStore<C> {
         }
     }
 
+    /// A write has ended. For a proposal, that decides its check. Installations need nothing here:
+    /// the writer retries them, and `poll_done` reports them.
     fn on_written(&mut self, now: Instant, result: Result<(), WriteError>) {
         let write = self.writer.finish(now, &result);
         write.log(&self.running, &result);
@@ -266,6 +270,7 @@ impl<C: LoadedConfig> FileStore<C> {
         Checked::Bad(vec![format!("{path}: {reason}")])
     }
 
+    /// The file with the agreement that the `.agreed` file records for its digest, if any.
     fn with_agreement(&self, file: &InstalledFile) -> InstalledFile {
         agreements::complete(self.writer.agreements(), file)
     }
@@ -273,6 +278,7 @@ impl<C: LoadedConfig> FileStore<C> {
 
 /// A check, from the request to its result.
 impl<C: LoadedConfig> FileStore<C> {
+    /// Starts to read the files for a check that has waited for earlier writes.
     fn start_check(&mut self) {
         let Some(check) = &mut self.check else { return };
         if !matches!(check.phase, CheckPhase::Waiting) {
@@ -300,6 +306,8 @@ impl<C: LoadedConfig> FileStore<C> {
         });
     }
 
+    /// This node's own files were read. A plain reload has nothing to store. For a key rotation,
+    /// the proposed key is decrypted, and stored beside the key file.
     fn on_loaded(&mut self, id: CheckId, loaded: Result<C, Checked>) {
         let mut config = match loaded {
             Ok(config) => config,
@@ -319,6 +327,7 @@ impl<C: LoadedConfig> FileStore<C> {
         }
     }
 
+    /// A proposed text was parsed. Stores it as `.new` if it is valid and reverts no other change.
     fn on_proposed(&mut self, id: CheckId, parsed: Result<Box<ParsedText<C>>, Checked>) {
         let Some(CheckSubject::File(proposal, _)) = self.subject(id) else {
             return;
@@ -351,6 +360,8 @@ impl<C: LoadedConfig> FileStore<C> {
         }
     }
 
+    /// Reports a successful check, and keeps its configuration until the members have decided. Does
+    /// nothing if the check was dropped or replaced meanwhile.
     fn pass(&mut self, id: CheckId) {
         let Some(mut check) = self.take_check(id) else {
             return;
@@ -411,6 +422,7 @@ impl<C: LoadedConfig> FileStore<C> {
         Some(config)
     }
 
+    /// Makes this the configuration in use. If that changes the key, no key is pending any more.
     fn activate(&mut self, config: C) {
         if config.settings().links.cluster_key() != self.running.settings().links.cluster_key() {
             self.accepted_key = None;
@@ -418,6 +430,8 @@ impl<C: LoadedConfig> FileStore<C> {
         self.running = config;
     }
 
+    /// Has the links accept the key of `config` besides the one in use, and keeps it for
+    /// `adopt_key`.
     fn accept_key(&mut self, config: &C) {
         let settings = Box::new(config.settings().clone());
         self.accepted_key = settings.links.protection.key().cloned();
@@ -468,6 +482,8 @@ impl<C: LoadedConfig> FileStore<C> {
         }
     }
 
+    /// Queues the write of a fetched file, if it is valid and the one on the disk does not outrank
+    /// it.
     fn take_file(&mut self, agreement: Agreement, parsed: ParsedText<C>) -> Result<(), Checked> {
         // The node's file may have been edited, or replaced by a better one, since it was loaded.
         if let Some(own) = parsed.other_file() {

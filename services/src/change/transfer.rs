@@ -226,6 +226,7 @@ impl ConfigSync {
         self.due
     }
 
+    /// Recomputes when the next announcement is due: never, if this node's file must not spread.
     fn schedule(&mut self) {
         let first = self.peers.values().filter_map(|peer| peer.news_at).min();
         self.due = self.news().and(first);
@@ -268,6 +269,8 @@ impl ConfigSync {
         Ok(())
     }
 
+    /// A peer announces its file. Declines it unless it outranks ours. Otherwise starts the fetch,
+    /// or repeats the last request, which recovers from a lost frame.
     fn on_news(&mut self, now: Instant, from: NodeId, news: FileNews) {
         let digest = news.digest;
         let version = news.version;
@@ -302,6 +305,8 @@ impl ConfigSync {
         self.fetch(from);
     }
 
+    /// A peer does not need our file: stops the announcements to it. Warns once if its own file is
+    /// a hand edit with a higher version, because then neither file replaces the other.
     fn on_have(&mut self, from: NodeId, edited: u64) {
         let peer = self.peers.get_mut(&from);
         let was_due = peer.and_then(|peer| peer.news_at.take()).is_some();
@@ -343,6 +348,8 @@ impl ConfigSync {
         self.send(to, &note);
     }
 
+    /// Appends the next part of the fetched text. Asks for more, or hands the whole text to the
+    /// store.
     fn on_piece(&mut self, now: Instant, from: NodeId, piece: &FilePiece) {
         let FilePiece { digest, offset, .. } = *piece;
         let coming = match &mut self.coming {

@@ -15,6 +15,7 @@ use crate::node::{
 /// Makes `random` the successor of the key in use, and encrypts it for the other nodes. `None` if
 /// the cluster has no key.
 pub fn propose_key(links: &LinkSettings, mut random: ClusterKey, entropy: &Key) -> Option<Bytes> {
+    // The first bytes stay, so that stored votes are still recognised as this cluster's.
     let lasting = &links.protection.key()?.0[..KEY_LASTING_BYTES];
     random.0[..KEY_LASTING_BYTES].copy_from_slice(lasting);
     Some(wrap(links, &random, entropy))
@@ -27,6 +28,7 @@ pub(super) fn receive(
     proposal: &KeyProposal,
 ) -> Result<ClusterKey, String> {
     let own = in_use(links).ok_or(OTHER_KEY)?;
+    // This node has the proposed key already, and may lack the old one that would decrypt it.
     if Fingerprint::of_wrapped(&proposal.wrapped) == Some(own.fingerprint) {
         return Ok(own.key);
     }

@@ -119,6 +119,7 @@ impl WritePlan {
     /// There is no backup: the former key must not remain on the disk.
     fn install_key(&mut self, key: &NamedKey) {
         self.replace_key(key);
+        // The alternative if the key was copied into the file by hand: only make that copy durable.
         let mut steps = vec![
             DiskStep::Sync(Key.with(Suffix::None)),
             DiskStep::SyncDirectory(Key),
@@ -133,10 +134,12 @@ impl WritePlan {
         self.if_in_place = Some(KeyInPlace { key, steps });
     }
 
+    /// Whether `authkey.new` holds this key.
     fn is_stored(&self, key: &NamedKey) -> bool {
         Fingerprint::of_wrapped(&self.side_files.new_key) == Some(key.fingerprint)
     }
 
+    /// Adds the steps that write the file's agreement, if it has one, to the `.agreed` file.
     fn record(&mut self, file: &InstalledFile) {
         if let Some(agreement) = file.agreement {
             let text = agreements::add(&self.side_files.agreements, file.digest, agreement);
@@ -190,6 +193,7 @@ impl FileWrite {
         matches!(self, Self::Config(_) | Self::Key(_))
     }
 
+    /// Whether checks and the daemon's exit wait for it, because the files are outdated until then.
     pub(super) fn is_vital(&self) -> bool {
         self.is_installation() || matches!(self, Self::Retirement(_))
     }

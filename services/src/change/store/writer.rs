@@ -89,6 +89,8 @@ impl FileWriter {
         }
     }
 
+    /// Prepares the note that `shut_down` writes over the configuration file, so that this removed
+    /// node cannot start with it again.
     pub(super) fn retire_at_exit(&mut self, config: &impl LoadedConfig) {
         info!(
             "this node was removed: its configuration file will be renamed after it leaves the \
@@ -166,6 +168,7 @@ impl FileWriter {
                 };
                 self.failed.insert(write.target(), failed);
             }
+            // No retry: it is no installation, a newer one is queued, or the file was edited.
             Err(_) => {}
         }
         write
