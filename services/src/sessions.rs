@@ -199,6 +199,8 @@ impl Sessions {
             );
         }
         self.was_asked |= request.kind != ClaimKind::Entry;
+        // A lock normally waits until the obstacle is gone. Refuse it now if the obstacle is a
+        // setting, or if the client does not want to wait. Registry entries need no quorum.
         let is_final =
             |obstacle| obstacle == GrantObstacle::NoProvider || request.wait_ms == Some(0);
         let result = match self.obstacle {
@@ -294,6 +296,8 @@ impl Sessions {
         self.local.handle_pause(now, late);
     }
 
+    /// Ends expired claims, and refuses those whose wait is over. The reason is, in this order:
+    /// this node cannot grant locks, another claim is ahead, or the ring was too slow.
     pub(crate) fn handle_timeout(&mut self, now: Instant, out: &mut Outbox) {
         for number in self.local.handle_timeout(now, out) {
             // With a long token timeout, the ring can stall for longer than a session timeout while
@@ -422,6 +426,7 @@ impl Sessions {
         let (absent, mut claims) =
             AbsentHolders::merge(now, &reports, |nodes| is_blocking(votes, nodes));
         self.absent = absent;
+        // A report was void or malformed, so that member's clients may hold any lock.
         if reports.len() < self.members.len() {
             self.absent.assume_unknown();
         }
@@ -499,12 +504,15 @@ impl Sessions {
                     self.local.on_released(number, out);
                 }
             }
+            // These were queued in an earlier ring. The sync has replaced the state they refer to.
             SessionMessage::Reserve { ring, .. }
             | SessionMessage::Stored { ring, .. }
             | SessionMessage::Expire { ring, .. }
                 if self.ring != Some(ring) => {}
             SessionMessage::Reserve { ring, after, floor } => {
                 let mut timeout_ms = self.table.timeout_ms_max();
+                // The stored timeout bounds the wait for unknown holders, so it must not shrink
+                // while there may be some.
                 if self.absent.unknown_until().is_some() {
                     timeout_ms = timeout_ms.max(self.token_record().timeout_ms);
                 }
@@ -547,6 +555,9 @@ impl Sessions {
         }
     }
 
+    /// Adds a delivered claim to the table, unless it is a try-lock on a name that is taken. All
+    /// members decide alike, and the claim's own node tells the client. A registry entry is granted
+    /// at once.
     fn on_claim(
         &mut self,
         now: Instant,
@@ -584,6 +595,8 @@ impl Sessions {
 
     /// Gives tokens to the claims that are first in their queues, on all members alike.
     fn grant_due(&mut self) {
+        // The stored reservation must cover every timeout, or a restarted cluster would wait too
+        // briefly for a holder. And while there may be unknown holders, any name may be taken.
         let is_covered = self.reservation.covers(self.table.timeout_ms_max());
         if !is_covered || self.absent.unknown_until().is_some() {
             return;
@@ -670,6 +683,7 @@ impl Sessions {
         self.reserve(ring, stored_end, out);
         self.expire_absent(now, ring, out);
         if self.reservation.is_serving() {
+            // Confirm the renewals that had to wait while this node was not serving.
             if !was_serving {
                 for (session, _) in self.local.processes() {
                     self.local.confirm(now, session, out);
@@ -683,6 +697,8 @@ impl Sessions {
         waits.then_some(GrantObstacle::UnknownHolders)
     }
 
+    /// Asks for a new block of fencing tokens if one is needed, and tells the members when this
+    /// node has stored it. `stored_end`: the end of the block on its disk.
     fn reserve(&mut self, ring: RingId, stored_end: u64, out: &mut Outbox) {
         let timeout_ms = self.table.timeout_ms_max();
         // Where a node can be left alone with quorum, it needs the proof before anybody asks for a
@@ -702,6 +718,8 @@ impl Sessions {
         }
     }
 
+    /// Runs the waits for holders on lost nodes. A wait ends by an ordered message, so that all
+    /// members free the lock at the same position in the total order.
     fn expire_absent(&mut self, now: Instant, ring: RingId, out: &mut Outbox) {
         let timeout_ms = self.token_record().timeout_ms;
         self.absent.start(now, &self.table, timeout_ms);
@@ -731,6 +749,7 @@ pub(crate) fn stopping() -> Error {
     Error::new(ErrorKind::Busy, "the daemon is stopping")
 }
 
+/// Whether every partition with quorum contains one of these nodes, and so learns what they know.
 fn is_blocking(votes: Option<&VoteState>, nodes: &[NodeId]) -> bool {
     let is_named = |node| nodes.iter().any(|named| named.get() == node);
     votes.is_some_and(|votes| {

@@ -76,6 +76,8 @@ impl AbsentHolders {
         }
     }
 
+    /// The rest of a wait, for the sync. It is rounded up, so that no member waits too briefly. A
+    /// wait that has not started ends at `Instant::NEVER`, which does not fit into the `u16`.
     fn remaining(&self, now: Instant, holder: AbsentHolder) -> Option<RemainingWait> {
         if mutant!(HolderWaitRestarts) {
             return self.waits.get(&holder).map(|_| RemainingWait::NotStarted);
@@ -163,6 +165,8 @@ impl AbsentHolders {
         if now < self.next_expiry {
             return expired;
         }
+        // Expired waits stay in the map until their message is delivered. Those that ended before
+        // `since` were returned already.
         let since = std::mem::replace(&mut self.next_expiry, Instant::NEVER);
         for (holder, &end) in &self.waits {
             if end > now {

@@ -193,6 +193,8 @@ impl LocalSessions {
         self.release(number, out);
     }
 
+    /// Sends the release of a claim, once. The claim counts against the quota until that is
+    /// delivered.
     fn release(&mut self, number: u64, out: &mut Outbox) {
         if let Some(claim) = self.claims.get_mut(&number)
             && claim.state != LocalState::Ending
@@ -287,6 +289,7 @@ impl LocalSessions {
             return;
         }
         let until = self.sessions[&claim.session].deadline();
+        // The client has not renewed for so long that the lock would be expired when it is granted.
         if token.is_some() && until <= now {
             return self.lose(number, missed_deadline(), ClaimEnd::TimedOut, out);
         }
@@ -305,6 +308,8 @@ impl LocalSessions {
         }
     }
 
+    /// Tells the client that a waiting claim has failed. It is also released, because the members
+    /// may have queued it, or may still do so.
     pub(super) fn refuse(
         &mut self,
         number: u64,
@@ -342,6 +347,7 @@ impl LocalSessions {
         std::mem::take(&mut self.changes)
     }
 
+    /// Takes a claim away from its client, tells the client why, and releases it.
     pub(super) fn lose(&mut self, number: u64, error: Error, cause: ClaimEnd, out: &mut Outbox) {
         self.note_end(number, cause);
         self.lost += 1;
@@ -426,6 +432,7 @@ impl LocalSessions {
         now < until
     }
 
+    /// Makes sure that `handle_timeout` looks at the claims again no later than `at`.
     fn check_at(&mut self, at: Instant) {
         self.next_check = Some(self.next_check.map_or(at, |next| next.min(at)));
     }

@@ -175,6 +175,7 @@ impl Reservation {
         timeout_ms: u32,
         ring: &[Member],
     ) {
+        // This is a late request for a block that has been chosen since.
         if after != self.record.end {
             return;
         }
@@ -240,6 +241,8 @@ impl Reservation {
         }
         witnesses.insert(sender);
         let witnesses: Vec<_> = witnesses.iter().copied().collect();
+        // The tokens may be used once every later partition with quorum will know the block. Where
+        // the members cannot ensure that, such as the survivor of a pair, all of them must have it.
         if witnesses.len() == self.record.peers.len() || is_blocking(&witnesses) {
             self.enter(ReservationPhase::Open);
         }

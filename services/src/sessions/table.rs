@@ -77,6 +77,8 @@ impl ClaimTable {
         });
     }
 
+    /// Adds a claim to all indexes. Claims must come in the order of their tickets. Of two with the
+    /// same id, as two members can report in a sync, the first one counts.
     fn push(&mut self, claim: OrderedClaim) {
         if self.claims.contains_key(&claim.id) {
             return;
