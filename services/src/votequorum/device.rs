@@ -257,6 +257,7 @@ impl QuorumDevice {
         None
     }
 
+    /// Handles a request for a registered device, and tells the members if its state has changed.
     fn update(
         &mut self,
         now: Instant,
@@ -349,6 +350,7 @@ impl QuorumDevice {
         if !self.local.use_arbiters(self.arbiters_id()) {
             return false;
         }
+        // The old device is unregistered now. During a sync, the members would drop a registration.
         self.names.remove(&self.this.node);
         if route.is_current()
             && let Some(name) = self.name()
@@ -368,6 +370,7 @@ impl QuorumDevice {
         route: Route,
         out: &mut Outbox,
     ) {
+        // Ask the other members, if there are any, for the arbiter secrets that this node lacks.
         if node.members().len() > 1 {
             self.credentials()
                 .for_each(|it| it.request(now, route, out));

@@ -342,6 +342,7 @@ impl ViewGate {
             return self.lease.leave_open(now);
         }
         let renewer = Renewer::of(&votes.tally());
+        // Clients have nothing to learn, but the new votes may change who can renew the lease.
         if outcome == before && !is_new_view {
             self.lease.set_renewer(renewer);
             return None;
@@ -563,6 +564,8 @@ impl ViewGate {
         };
         let outlasts = |time| self.lease.poll_timeout().is_none_or(|end| end > time);
         self.roll_call = match (self.roll_call, node.vote_state()) {
+            // The last count is recent, and the lease lasts until the next one: see
+            // `RollCallCount`.
             (Some(count), _) if is_needed && now < count.next && outlasts(count.next) => {
                 Some(RollCallCount {
                     is_outdated: true,

@@ -117,6 +117,8 @@ impl Roster {
         let listed_device_votes = settings
             .device
             .map(|device| match device.server {
+                // Beside a single node, the device has no vote. It would exit if it were told so,
+                // and be missing when the cluster grows.
                 Some(server) if server.needs_half => device.votes.max(1),
                 _ => device.votes,
             })

@@ -155,6 +155,7 @@ impl Arbiters {
     /// This node wants the vote for `side`. If that is new, it asks when it is its `turn`.
     pub(super) fn want(&mut self, now: Instant, side: Side, is_contested: bool, turn: Turn) {
         self.is_contested = is_contested;
+        // Wanting the same side again must not restart its delay, but may cut it short.
         let ends_wait = turn == Turn::Now && self.claim_at.is_some();
         if side != self.wanted || ends_wait {
             self.wanted = side;
@@ -224,6 +225,7 @@ impl Arbiters {
     /// healthy node has a `recent` answer by then, and loses no time, even to a distant arbiter.
     fn next_probe(&self, silent_at: Option<Instant>, recent: Duration) -> Instant {
         let due = self.claim_at.or(silent_at);
+        // Stop probing once the claim has been overdue for `SILENCE`. Renewals continue.
         let Some(due) = due.filter(|due| self.sent_at.since(*due) < SILENCE) else {
             return Instant::NEVER;
         };
@@ -237,6 +239,9 @@ impl Arbiters {
         }
     }
 
+    /// Sends the claim to all arbiters, and schedules the next one: soon while a new claim lacks a
+    /// majority, so that a lost packet hardly delays failover, and otherwise at the renewal
+    /// interval.
     fn send(&mut self, now: Instant, out: &mut Outbox) {
         let since = self.claimed_since;
         let has_ruled = |contact: &&Contact| {
@@ -259,6 +264,7 @@ impl Arbiters {
         };
         for contact in &mut self.contacts {
             contact.send(now, &self.claimed, &self.wanted, out);
+            // Capped, so that a pause of this daemon does not make the arbiter look silent.
             contact.unanswered += now.since(self.sent_at).min(RENEW);
         }
         self.sent_at = now;
@@ -282,6 +288,7 @@ impl Arbiters {
                     contact.send(now, &self.claimed, &self.wanted, out);
                 }
             } else if answer.to.node != self.this.node && self.wanted.contains(&answer.to.node) {
+                // It answers a claim that this node has relayed for a member of its side.
                 relay::send(answer.to.node, datagram, out);
             }
         }
@@ -357,6 +364,7 @@ impl Arbiters {
         self.is_contested || self.has_own_path(now)
     }
 
+    /// Whether most arbiters answer this node directly, without a relay.
     fn has_own_path(&self, now: Instant) -> bool {
         self.contacts
             .iter()
@@ -508,6 +516,7 @@ impl Contact {
     }
 }
 
+/// Whether an arbiter with this status is reachable and usable, whichever side it votes for.
 fn answers(status: ArbiterStatus) -> bool {
     !matches!(
         status,

@@ -180,11 +180,13 @@ impl Arbitration {
         if has_new_votes || has_new_side {
             self.is_winning = votes.is_some_and(|votes| self.wins(votes, self.arbiters.claimed()));
         }
+        // Grants to a side that lacks quorum even with them do not rule out another partition.
         if !self.is_winning {
             return Instant::ZERO;
         }
         self.arbiters.backing(now, |node| {
             let promise = self.promise(node);
+            // A reload may have changed the length since. The member respects only the one it knew.
             promise.since + length.min(promise.length)
         })
     }
@@ -214,6 +216,7 @@ impl Arbitration {
             .into_iter()
             .find(|side| self.wins(votes, side))
             .unwrap_or_default();
+        // If the side's own votes do not rule out quorum elsewhere, another may claim, too.
         let is_contested = !side.is_empty() && !of_side(votes, &side).is_decisive();
         let claimed = self.arbiters.claimed();
         let is_wider = !claimed.is_empty() && side.is_superset(claimed);
@@ -260,6 +263,7 @@ impl Arbitration {
         self.promises.get(&node).copied().unwrap_or_default()
     }
 
+    /// Whether this side has quorum if the arbiters vote for it.
     fn wins(&self, votes: &VoteState, side: &Side) -> bool {
         of_side(votes, side).has_quorum_with(self.arbiters.id())
     }

@@ -29,6 +29,7 @@ pub(super) fn of(node: &NodeVotes) -> Stake {
     } else {
         0
     };
+    // In half votes, `expected + 1` is just over half of the expected votes.
     let needed = if own.is_waiting {
         2 * u64::from(voter_set.total()) + 2 * u64::from(device)
     } else {

@@ -9,7 +9,7 @@ use crate::node::time_limits::INSTALL_MAX;
 /// The present obstacle.
 #[derive(Debug, Default)]
 pub(crate) struct WaitReport {
-    /// With the way out.
+    /// With the remedy.
     text: Option<String>,
     /// Nodes have yet to join, and nothing else is in the way.
     is_harmless: bool,
