@@ -102,7 +102,7 @@ impl Cfg {
         }
         if self
             .shutdown
-            .take_if(|conversation| conversation.asker() == client)
+            .take_if(|poll| poll.asker() == client)
             .is_some()
         {
             info!("shutdown cancelled: the client that requested it has disconnected");
@@ -196,6 +196,8 @@ impl Cfg {
         out.reply(client, AnyReply::Cfg(reply));
     }
 
+    /// Handles `corosync_cfg_try_shutdown`. An immediate shutdown asks nobody. The other kinds ask
+    /// the tracking clients, and `decide_shutdown` replies. Only a plain request can be vetoed.
     fn try_shutdown(
         &mut self,
         now: Instant,
@@ -228,23 +230,23 @@ impl Cfg {
             .iter()
             .filter(|(_, tracking)| **tracking == ShutdownTracking::On);
         let others = tracking.map(|(&other, _)| other);
-        let conversation = ShutdownPoll::new(client, kind, others, now + self.shutdown_timeout);
+        let poll = ShutdownPoll::new(client, kind, others, now + self.shutdown_timeout);
         info!(
-            asked = conversation.waiting().len(),
+            asked = poll.waiting().len(),
             ?kind,
             "shutdown requested by a client"
         );
-        for &other in conversation.waiting() {
+        for &other in poll.waiting() {
             out.notify(other, Event::ShutdownTest { flags });
         }
-        self.shutdown = Some(conversation);
+        self.shutdown = Some(poll);
         self.decide_shutdown(now, out);
     }
 
     /// Records a client's answer to a shutdown test. Has no effect if the client was not asked.
     fn on_answer(&mut self, now: Instant, client: ClientId, agrees: bool, out: &mut Outbox) {
-        if let Some(conversation) = &mut self.shutdown
-            && conversation.answer(client, agrees)
+        if let Some(poll) = &mut self.shutdown
+            && poll.answer(client, agrees)
         {
             self.decide_shutdown(now, out);
         }
@@ -252,11 +254,7 @@ impl Cfg {
 
     /// Decides about a pending shutdown, if all answers are there or overdue.
     pub(crate) fn decide_shutdown(&mut self, now: Instant, out: &mut Outbox) {
-        let Some(decision) = self
-            .shutdown
-            .as_ref()
-            .and_then(|conversation| conversation.decision(now))
-        else {
+        let Some(decision) = self.shutdown.as_ref().and_then(|poll| poll.decision(now)) else {
             return;
         };
         self.shutdown = None;

@@ -241,6 +241,7 @@ impl Cmap {
             .then_some(Instant::ZERO)
     }
 
+    /// When to copy the message counters to the map next. `None`: no client tracks them.
     fn counts_due(&self) -> Option<Instant> {
         let due = || {
             self.counted
@@ -256,6 +257,7 @@ impl Cmap {
         self.counts_are_tracked = self.connections.values().any(tracks);
     }
 
+    /// When to refresh the statistics next. `None`: no client tracks them, so only reads do that.
     fn refresh_due(&self) -> Option<Instant> {
         let tracks = |client: &ClientId| {
             self.connections
@@ -338,6 +340,7 @@ impl Cmap {
             );
             return;
         }
+        // The message counters are copied to the map before a possible read, not for each message.
         if !matches!(request, Request::Set { .. } | Request::Delete { .. }) {
             self.traffic.write(&mut self.map);
         }
@@ -542,6 +545,8 @@ fn find<'a>(map: &'a Map, name: &Name) -> Result<&'a Value, CsError> {
         .ok_or(CsError::NotExist)
 }
 
+/// Handles `cmap_get`. `room` is the size of the client's buffer in bytes. With 0, the client asks
+/// only for the type and size.
 fn get(map: &Map, name: &Name, room: u64) -> Result<Found, CsError> {
     let value = find(map, name)?;
     match (room, value.bytes() as u64) {

@@ -241,7 +241,6 @@ impl Cpg {
                 }
             }
             Request::MembershipGet { group } => Reply::MembershipGet(self.membership(group)),
-            // With a quorum provider, the dispatcher answers.
             Request::LocalGet => Reply::LocalGet {
                 nodeid: self.node.get(),
             },
@@ -362,6 +361,9 @@ impl Cpg {
         }
     }
 
+    /// Removes the processes of nodes that have not been in every ring since the last sync. If such
+    /// a node is back, `add_reported` adds them again, so clients see that they may have missed
+    /// messages.
     fn remove_lost_nodes(&mut self, completion: &Completion, out: &mut Outbox) {
         if mutant!(LostNodesStay) {
             return;
@@ -401,6 +403,8 @@ impl Cpg {
 
 /// Handlers of client requests.
 impl Cpg {
+    /// Checks a join request and sends it to the ring. The client is a member once that is
+    /// delivered.
     fn join(
         &mut self,
         client: ClientId,
@@ -431,6 +435,8 @@ impl Cpg {
         if self.connections.values().any(has_left) {
             return CsError::Exist;
         }
+        // Members are identified by node and pid, so only one connection can have this pid in the
+        // group. `displaces` keeps an unprivileged user from blocking another user's pid.
         let holder = self
             .connections
             .iter()
@@ -546,6 +552,8 @@ impl Cpg {
         CsError::Ok
     }
 
+    /// Sends one fragment of a message of `message_bytes` bytes, if it fits the fragments before
+    /// it.
     fn partial(
         &mut self,
         client: ClientId,
@@ -767,6 +775,7 @@ impl Cpg {
                 out.reply(client, AnyReply::Cpg(Reply::PartialMulticast(result)));
             }
         }
+        // `NotBegun` is no fault of the sender: a join may have cancelled the message.
         added != Err(FragmentError::WrongSize)
     }
 
@@ -819,6 +828,7 @@ impl Cpg {
         let Some(group) = self.groups.remove(name, process) else {
             return false;
         };
+        // Before `unlisten`, so that the client that leaves gets the event of its own leave.
         announce(group, MembershipChange::Left(reason, &[process]), out);
         if process.node == self.node {
             group.unlisten(client);

@@ -235,6 +235,8 @@ impl Fencing {
 impl Fencing {
     /// The daemon runs again after a pause of this `length`. The others wait for `timeout`.
     pub(crate) fn handle_pause(&mut self, now: Instant, length: Duration, timeout: Duration) {
+        // The others count from the start of the pause. If this node has not seen a rotation since
+        // an earlier pause, they may have been counting since that one.
         let eviction = self
             .pause
             .map_or(now + timeout - length, |first| first.eviction);

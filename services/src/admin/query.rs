@@ -93,6 +93,8 @@ impl Queries {
         self.start(now, question, now + SIMULTANEOUS, out);
     }
 
+    /// Sends the question under a new number, so that late answers to an earlier one are ignored. A
+    /// node that is alone asks nobody, and its query ends at once.
     fn start(&mut self, now: Instant, question: Question, repeat_after: Instant, out: &mut Outbox) {
         self.number += 1;
         let mut waiting = BTreeMap::new();
@@ -112,6 +114,7 @@ impl Queries {
             until: now + self.part_max(),
             repeat_after,
         });
+        // Gives up on no member, but ends the query if there is none to wait for.
         self.give_up(|_| false, out);
     }
 
@@ -143,6 +146,8 @@ impl Queries {
                     && sender == self.this
                     && number == self.number
                 {
+                    // The ring has stalled, so the members' states may be far apart in time. Ask
+                    // again, but only once, or a slow ring would never yield an answer.
                     if now > query.repeat_after {
                         self.start(now, question, Instant::NEVER, out);
                         return true;
@@ -179,6 +184,8 @@ impl Queries {
 
     /// The daemon has prepared an answer.
     pub(crate) fn handle_answer(&mut self, asked: Asked, answer: Bytes, out: &mut Outbox) {
+        // If that node has asked again meanwhile, it would ignore this answer. Otherwise our own
+        // answer goes straight into the result, and one for another member into the ring.
         if let Some(Some(later)) = self.preparing.remove(&asked.by) {
             self.prepare(later, out);
         } else if asked.by == self.this && asked.number == self.number {
@@ -207,6 +214,8 @@ impl Queries {
         for_members(PART_MAX, self.members.len())
     }
 
+    /// Has the daemon prepare an answer, and drops the unsent rest of the last one for that node.
+    /// If the daemon is still working on one for it, `handle_answer` starts this one afterwards.
     fn prepare(&mut self, asked: Asked, out: &mut Outbox) {
         self.uploads.retain(|earlier| earlier.asked.by != asked.by);
         if self
@@ -243,6 +252,7 @@ impl Queries {
                 .answers
                 .extend(query.waiting.remove_entry(&sender));
         }
+        // A member whose answer has reached the size limit without ending counts as missing.
         self.give_up(|node| node == sender && is_full, out);
     }
 

@@ -125,6 +125,7 @@ impl Restarts {
             return;
         }
         let refused = |reason: &str| RestartAnswer::Refused(reason.to_owned());
+        // Pacemaker is one shutdown tracker, and only the agent restarts it with the daemon.
         let answer = match (self.supervisor, dependents.trackers) {
             _ if !is_first => RestartAnswer::Second,
             _ if is_needed => RestartAnswer::Needed,
@@ -180,6 +181,7 @@ impl Restarts {
 
     /// A ring of these members is synchronised.
     pub(super) fn on_ring(&mut self, members: &[Member], out: &mut Outbox) {
+        // A new boot id shows that the restart is complete, so the next member may begin.
         self.away.take_if(|(away, _)| {
             members
                 .iter()

@@ -1,6 +1,6 @@
 //! The key-value store: the value of each key, and a journal of changes.
 //!
-//! Access rules are in [`super::access`], notification of clients in [`super::connection`].
+//! Access rules are in `node::key_access`, notification of clients in [`super::connection`].
 
 use std::{collections::BTreeMap, ops::Bound};
 

@@ -104,6 +104,7 @@ impl Stats {
     /// values have all these changes, and are needed once.
     pub(super) fn on_connection(&mut self, client: ClientId, change: ClientChange) {
         let is_shown = self.connections.contains_key(&client);
+        // The map is outdated if it shows a client that is gone, or lacks one that has connected.
         self.connections_changed |= is_shown == (change == ClientChange::Gone);
     }
 
@@ -228,6 +229,7 @@ impl Stats {
         Ok(())
     }
 
+    /// Records a counter's true value for the next reset, and returns its increase since the last.
     fn count(&mut self, key: &Key, count: u64) -> u64 {
         let counter = self.counters.entry(key.clone()).or_default();
         counter.count = count;
@@ -240,6 +242,7 @@ impl Stats {
         snapshot.links(now, node);
         snapshot.clients(&self.world.server);
         for (index, miss) in self.misses.iter().enumerate() {
+            // A miss has a monotonic time, and clients get Unix time. Convert it by its age.
             let ago = self.world.at.map_or(Duration::ZERO, |at| at.since(miss.at));
             snapshot.miss(index, self.world.unix_time.saturating_sub(ago), miss.delay);
         }

@@ -181,6 +181,7 @@ impl Reporter {
                 self.peers.insert(node, Reachability { since: now, down });
                 // Packets that were refused while the node was reachable came from another machine.
                 self.refusals.remove(&node);
+                // These causes are known without a timeout, so no wait has preceded the event.
                 let is_sudden = matches!(
                     cause,
                     PeerLoss::Crashed | PeerLoss::Restarted | PeerLoss::Reconfigured
@@ -364,6 +365,7 @@ impl Reporter {
             .links()
             .filter(|link| link.is_in_use)
             .filter_map(|link| Some((link.srtt?, link.node)));
+        // Name the slowest peer only if its round trip explains a good part of the rotation.
         let slowest = answers
             .max()
             .filter(|(srtt, _)| *srtt >= rotation / 4)
@@ -400,6 +402,8 @@ impl Reporter {
             node,
             error: cause,
         };
+        // `refusals` has the present reason for each node's status. `rejected`, below, limits the
+        // events. Both are bounded, because these packets may be forged.
         self.refusals
             .retain(|_, last| now.since(last.at) < REFUSAL_MAX);
         if self.refusals.len() < REJECTED_MAX || self.refusals.contains_key(&node) {

@@ -146,6 +146,7 @@ impl AddressBook {
         let at = match &self.next_move {
             // Often each node requests a reload.
             Some(next) if addresses == self.addresses => Some(next.at),
+            // The addresses have changed again before the scheduled switch, so the wait restarts.
             Some(_) => Some(later),
             None if self.stays_linked(&addresses, links) => None,
             None => Some(later),

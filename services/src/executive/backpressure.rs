@@ -180,6 +180,7 @@ impl Backpressure {
 
     /// Decides again whether clients are held. Returns the new state if it has changed.
     pub(crate) fn assess(&mut self, queue: &impl Queue, synchronised: bool) -> Option<FlowControl> {
+        // Hysteresis: with one threshold, a nearly full queue would switch with every message.
         let mark = match self.flow {
             FlowControl::Open => self.hold_above,
             FlowControl::MulticastsHeld => self.open_at,
@@ -197,6 +198,8 @@ impl Backpressure {
     /// changes, and that state.
     pub(crate) fn assess_client(&mut self, queue: &impl Queue) -> Option<(ClientId, FlowControl)> {
         let free = self.hold_above.saturating_sub(queue.queued_bytes());
+        // A single sender reaches twice the free room at two thirds of the queue. It is released at
+        // half of its limit, so that it does not switch with every message.
         if let Some((client, sender_id)) = self.latest.take()
             && queue.queued_by(sender_id) > (2 * free).max(SHARE_BYTES_MIN)
             && self.held.insert(client, sender_id).is_none()

@@ -26,6 +26,8 @@ impl ControlLimit {
         visits: Option<Visits>,
         waiting_bytes: usize,
     ) -> bool {
+        // The limit is for each token visit. A node that is alone has no visits, so an empty queue
+        // resets it, too.
         if waiting_bytes == 0 || visits != self.visits {
             self.sent.clear();
             self.visits = visits;

@@ -78,6 +78,7 @@ impl StallWatch {
         limit: Duration,
     ) -> Option<NodeEvent> {
         match *progress {
+            // Nothing is delivered during a membership change, so the gap continues.
             Progress::Changing => None,
             Progress::Alone => self.0.take()?.end(now, me, None, limit),
             Progress::Visited {
@@ -109,6 +110,8 @@ impl StallWatch {
 }
 
 impl Gap {
+    /// The event for this gap, if it was long enough to be a stall. It blames this node if that was
+    /// paused for at least half of the time, and otherwise the members that did not answer.
     fn end(
         self,
         at: Instant,

@@ -292,7 +292,7 @@ pub enum Effect {
     /// it.
     Transmit,
     /// Send a datagram to an arbiter, over every link. Pass what comes back to
-    /// [`Executive::handle_arbiter_datagram`](crate::Executive::handle_arbiter_datagram).
+    /// the node as `NodeInput::ArbiterDatagram`.
     Claim {
         /// One of the arbiter's addresses.
         to: std::net::SocketAddr,
@@ -370,7 +370,7 @@ pub enum Effect {
     /// A member asks a question. Take this node's state now, add the rest off the event loop, and
     /// submit [`Done::Answered`] within 1.5 s. Until then, that member's later questions wait.
     Asked(Asked),
-    /// The result of [`Executive::ask_members`](crate::Executive::ask_members).
+    /// The result of `NodeInput::AskMembers`.
     Answers(Answers),
     /// A request to the node's [`FileStore`](crate::store::FileStore).
     File(FileRequest),
@@ -386,7 +386,7 @@ pub enum Effect {
     },
     /// Open the log files again: they may have been rotated.
     ReopenLogs,
-    /// The node is leaving, because [`Executive::leave`](crate::Executive::leave) was called or a
+    /// The node is leaving, because `NodeInput::Leave` was submitted or a
     /// client has requested it. Accept no new clients; [`Effect::Left`] follows.
     Leaving,
     /// The node is leaving, because a client has requested that it restarts. When it has left, exit

@@ -67,6 +67,8 @@ impl InstalledFile {
         if self.version == 0 {
             return false;
         }
+        // Suppose that alpha was forced to have quorum while beta was off, and its file was changed
+        // then. beta may return with a higher version or ring sequence, and must not undo that.
         if let Some(own) = self
             .agreement
             .filter(|own| own.forced != agreement.forced && agreement.max(*own).round > 0)

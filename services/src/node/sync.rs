@@ -373,6 +373,7 @@ impl Barrier {
         if round.ring != ring {
             return SyncOutput::Nothing;
         }
+        // The last reminder ends the wait, at the same position in the order on all members.
         if let SyncMessage::PartsReminder { count } = frame
             && self.deadline.handle_reminder(count)
         {
@@ -399,6 +400,8 @@ impl Barrier {
 }
 
 impl SyncRound {
+    /// Counts a member's part or its DONE. Each says how many parts came before it, so a mismatch
+    /// shows a missing or repeated part, and voids that member's contribution.
     fn handle_frame(&mut self, sender: NodeId, frame: SyncMessage) -> SyncOutput {
         let Some(progress) = self
             .progress

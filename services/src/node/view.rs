@@ -53,7 +53,7 @@ impl QuorumView {
 /// Why the votes of a new file cannot take effect in this ring.
 #[derive(Debug)]
 pub(crate) struct VotesObjection {
-    /// The reason and the way out.
+    /// The reason and the remedy.
     pub(crate) text: String,
     /// The rest of the file can apply without harm to quorum.
     pub(crate) can_wait: bool,

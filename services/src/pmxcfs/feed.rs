@@ -106,6 +106,7 @@ impl Feed {
     }
 
     pub(super) fn set_connections(&mut self, connections: Vec<ClientId>) {
+        // The group's connection is closed, so its queued events and counters are void.
         if !connections.contains(&self.member) {
             *self = Self::new(self.pid, self.member);
         }
@@ -124,6 +125,8 @@ impl Feed {
         self.undecided.push(GroupEvent { event, is_quorate });
     }
 
+    /// Tracks the state exchange that pmxcfs runs after each change of its group. Only during that
+    /// exchange does a pmxcfs that stops reading count as hung.
     fn follow_sync(&mut self, event: &cpg::Event) {
         match event {
             cpg::Event::ConfigurationChange { members, .. } => {
@@ -170,6 +173,7 @@ impl Feed {
             if mutant!(QuorumOvertakesWrites) {
                 self.channel = channel;
             }
+            // Switch connections only when all is read, or this event could overtake earlier ones.
             if channel != self.channel && self.read < self.sent {
                 break true;
             }
