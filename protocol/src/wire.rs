@@ -38,7 +38,7 @@ pub use self::{
         Entries, Entry, FRAGMENT_HEAD_BYTES, Fragment, Lane, REGULAR_HEAD_BYTES, Regular,
         RegularHead, WHOLE_HEAD_BYTES,
     },
-    repair::{MissingFrame, Remedy, Way},
+    repair::{Bypass, MissingFrame, Way},
     token::{RTR_MAX, RetransmitRange, Token},
 };
 

@@ -8,7 +8,7 @@ use crate::{
     identity::{Member, NodeId},
     links::{Destination, Routing},
     ring_id::{RingId, RingSeq},
-    wire::{Remedy, Seq},
+    wire::{Bypass, Seq},
 };
 
 /// One whole message, in its position in the total order.
@@ -83,7 +83,7 @@ pub enum Output {
     CompareLinks(NodeId),
     /// Report that frames from or to this node arrive only in a certain way, which is used from now
     /// on.
-    Remedied(Remedy),
+    BypassFound(Bypass),
     /// Report that a frame has not reached a member in any way. The ring ends.
     Stalled {
         /// The frame; `None` for a token.

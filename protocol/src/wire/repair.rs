@@ -57,7 +57,7 @@ pub struct MissingFrame {
 /// Frames from one member reach another only in a certain way. 4 bytes for each node, and 1 for the
 /// way.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Remedy {
+pub struct Bypass {
     /// The member that sequenced them.
     pub sender: NodeId,
     /// The member that lacked them.
@@ -104,7 +104,7 @@ impl MissingFrame {
     }
 }
 
-impl Remedy {
+impl Bypass {
     pub(super) fn encode(self, out: &mut BytesMut) {
         out.put_u32(self.sender.get());
         out.put_u32(self.receiver.get());

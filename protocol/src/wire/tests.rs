@@ -79,7 +79,7 @@ fn token() {
             count: 1,
         }],
         missing: None,
-        remedy: None,
+        bypass: None,
         congestion: 2,
         shortest: std::time::Duration::from_micros(6),
         unloaded: std::time::Duration::from_micros(8),
@@ -120,7 +120,7 @@ fn nack() {
 }
 
 #[test]
-fn token_with_a_missing_frame_and_a_remedy() {
+fn token_with_a_missing_frame_and_a_bypass() {
     let (way, holders, lacking) = (Way::AllHolders, Marks(1 << 127 | 5), Marks(2));
     let missing = MissingFrame {
         node: node(2),
@@ -132,14 +132,14 @@ fn token_with_a_missing_frame_and_a_remedy() {
         holders,
         lacking,
     };
-    let remedy = Remedy {
+    let bypass = Bypass {
         sender: node(1),
         receiver: node(3),
         way: Way::Alone,
     };
     let token = Token {
         missing: Some(missing),
-        remedy: Some(remedy),
+        bypass: Some(bypass),
         ..Token::first(ring())
     };
     let encoded = encode(|out| token.encode(out));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 
-use super::{FrameError, FrameKind, MissingFrame, Reader, Remedy, Seq, Writer, put_head};
+use super::{Bypass, FrameError, FrameKind, MissingFrame, Reader, Seq, Writer, put_head};
 use crate::{identity::NodeId, ring_id::RingId};
 
 /// Maximum number of ranges in a token's retransmission request list. With a full list a token has
@@ -25,9 +25,9 @@ pub const RTR_MAX: usize = 48;
 /// | 52..54 | complete   | consecutive visits at members that have recovered all (Recovery)     |
 /// | 54..56 | count      | of the requests, at most [`RTR_MAX`]                                 |
 /// | ..     | rtr        | 26 each: ring, first [`Seq`], number of frames                       |
-/// | ..     | present    | 1 byte: 1 if `missing` follows, 2 if `remedy` follows                |
+/// | ..     | present    | 1 byte: 1 if `missing` follows, 2 if `bypass` follows                |
 /// | ..     | missing    | [`MissingFrame`]                                                     |
-/// | ..     | remedy     | [`Remedy`]                                                           |
+/// | ..     | bypass     | [`Bypass`]                                                           |
 /// | ..     | congestion | 1 byte                                                               |
 /// | ..     | shortest   | 4 bytes, in microseconds                                             |
 /// | ..     | unloaded   | 4 bytes, in microseconds                                             |
@@ -56,7 +56,7 @@ pub struct Token {
     /// The frame that was requested most often, while a member lacks one.
     pub missing: Option<MissingFrame>,
     /// What has helped a member, on its way to the sender of the frames.
-    pub remedy: Option<Remedy>,
+    pub bypass: Option<Bypass>,
     /// The number of following members that should shrink their congestion windows, because a
     /// member has missed many frames.
     pub congestion: u8,
@@ -93,7 +93,7 @@ impl Token {
             complete: 0,
             rtr: Vec::new(),
             missing: None,
-            remedy: None,
+            bypass: None,
             congestion: 0,
             shortest: Duration::ZERO,
             unloaded: Duration::ZERO,
@@ -117,9 +117,9 @@ impl Token {
             out.put_u64(range.first.0);
             out.put_u16(range.count);
         }
-        out.put_u8(u8::from(self.missing.is_some()) | u8::from(self.remedy.is_some()) << 1);
+        out.put_u8(u8::from(self.missing.is_some()) | u8::from(self.bypass.is_some()) << 1);
         self.missing.iter().for_each(|missing| missing.encode(out));
-        self.remedy.iter().for_each(|remedy| remedy.encode(out));
+        self.bypass.iter().for_each(|bypass| bypass.encode(out));
         out.put_u8(self.congestion);
         for time in [self.shortest, self.unloaded] {
             out.put_u32(u32::try_from(time.as_micros()).unwrap_or(u32::MAX));
@@ -156,7 +156,7 @@ impl Token {
             token.missing = Some(MissingFrame::decode(&mut from)?);
         }
         if present & 2 != 0 {
-            token.remedy = Some(Remedy::decode(&mut from)?);
+            token.bypass = Some(Bypass::decode(&mut from)?);
         }
         token.congestion = from.u8()?;
         token.shortest = Duration::from_micros(from.u32()?.into());

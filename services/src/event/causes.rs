@@ -5,7 +5,7 @@ use protocol::{
     NodeId,
     links::{DatagramError, DownCause, Quality},
     ring::GatherCause,
-    wire::{Remedy, Seq, Way},
+    wire::{Bypass, Seq, Way},
 };
 
 pub(super) const fn peer_loss(cause: DownCause) -> PeerLoss {
@@ -80,11 +80,11 @@ pub(super) fn rejection(error: &DatagramError) -> Rejection {
     Rejection { cause, text }
 }
 
-pub(crate) fn selective_loss(remedy: Remedy) -> NodeEvent {
+pub(crate) fn selective_loss(bypass: Bypass) -> NodeEvent {
     NodeEvent::SelectiveLoss {
-        from: remedy.sender.get(),
-        to: remedy.receiver.get(),
-        way: match remedy.way {
+        from: bypass.sender.get(),
+        to: bypass.receiver.get(),
+        way: match bypass.way {
             Way::Usual | Way::Alone => Workaround::NoOffload,
             Way::AllLinks => Workaround::AllLinks,
             Way::Small => Workaround::SmallPackets,

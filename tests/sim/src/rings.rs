@@ -869,7 +869,7 @@ impl Rings {
                     self.monitor.configured(member, configuration);
                 }
                 Output::CompareLinks(peer) => self.monitor.compares(member, peer.get()),
-                Output::Remedied(_) | Output::Stalled { .. } | Output::Left => {}
+                Output::BypassFound(_) | Output::Stalled { .. } | Output::Left => {}
                 Output::Send { to, frame, .. } => {
                     if let Some(left) = self.dying.get_mut(&id) {
                         let Some(less) = left.checked_sub(1) else {

@@ -14,9 +14,9 @@ use crate::{
     links::frame::{Echo, Kind},
     ring::Guarantee,
     wire::{
-        CommitEntry, CommitReport, CommitToken, Entries, Entry, FlapRecord, FlapTable, FlapWait,
-        Fragment, Frame, Held, HoldCancel, InstalledRing, Join, Leave, Marks, MergeDetect,
-        MissingFrame, Nack, Part, ReachRow, ReachTable, Regular, RegularHead, Remedy,
+        Bypass, CommitEntry, CommitReport, CommitToken, Entries, Entry, FlapRecord, FlapTable,
+        FlapWait, Fragment, Frame, Held, HoldCancel, InstalledRing, Join, Leave, Marks,
+        MergeDetect, MissingFrame, Nack, Part, ReachRow, ReachTable, Regular, RegularHead,
         RetransmitRange, RollCall, Seq, Stake, Terms, Token, TokenAck, Way,
     },
 };
@@ -91,7 +91,7 @@ fn tokens() -> [Frame<'static>; 5] {
                 holders,
                 lacking,
             }),
-            remedy: Some(Remedy {
+            bypass: Some(Bypass {
                 sender: node(13),
                 receiver: node(14),
                 way,

@@ -16,7 +16,7 @@ use crate::{
     identity::NodeId,
     ring::membership::damping::FORGOTTEN,
     time::Instant,
-    wire::{Remedy, Seq, Way},
+    wire::{Bypass, Seq, Way},
 };
 
 /// What one node knows about frames that did not arrive.
@@ -26,7 +26,7 @@ pub(crate) struct Progress {
     /// For each sender, how its last frames were repaired.
     streaks: BTreeMap<NodeId, Streak>,
     /// By sender and receiver; one of the two is this node.
-    remedies: BTreeMap<(NodeId, NodeId), Kept>,
+    bypasses: BTreeMap<(NodeId, NodeId), Kept>,
 }
 
 /// The first frame that this node lacks.
@@ -84,7 +84,7 @@ impl Progress {
         is_pending: bool,
         is_lossy: bool,
     ) -> (Action, Wait) {
-        // The sender cannot keep this remedy, so the receiver does.
+        // The sender cannot keep this bypass, so the receiver does.
         let needs_all = self
             .kept(now)
             .any(|kept| kept.receiver == me && kept.way == Way::AllHolders);
@@ -164,17 +164,17 @@ impl Progress {
         streak.count > STREAK && self.streaks.remove(&sender).is_some()
     }
 
-    /// Applies a remedy from now on. Returns whether it is worth a report.
-    pub(crate) fn keep(&mut self, now: Instant, remedy: Remedy) -> bool {
-        let way = remedy.way;
+    /// Applies a bypass from now on. Returns whether it is worth a report.
+    pub(crate) fn keep(&mut self, now: Instant, bypass: Bypass) -> bool {
+        let way = bypass.way;
         let unknown = Kept {
             way,
             until: now,
             reported: Way::Usual,
         };
-        let path = (remedy.sender, remedy.receiver);
-        let kept = self.remedies.entry(path).or_insert(unknown);
-        // A remedy in force is only escalated. After it has expired, a cheaper one may do.
+        let path = (bypass.sender, bypass.receiver);
+        let kept = self.bypasses.entry(path).or_insert(unknown);
+        // A bypass in force is only escalated. After it has expired, a cheaper one may do.
         kept.way = if now < kept.until {
             kept.way.max(way)
         } else {
@@ -189,7 +189,7 @@ impl Progress {
     /// The way in which `me` sends the frames that it sequences, and the token. A frame is sealed
     /// once for all members, so the furthest way that one of them needs applies to all.
     pub(crate) fn way(&self, now: Instant, me: NodeId, is_member: impl Fn(NodeId) -> bool) -> Way {
-        let applies = |kept: &Remedy| {
+        let applies = |kept: &Bypass| {
             kept.sender == me && kept.way < Way::AllHolders && is_member(kept.receiver)
         };
         self.kept(now)
@@ -202,16 +202,16 @@ impl Progress {
     /// The session with a peer has ended. The next one may use another path or driver.
     pub(crate) fn forget(&mut self, peer: NodeId) {
         self.streaks.remove(&peer);
-        self.remedies
+        self.bypasses
             .retain(|&(sender, receiver), _| sender != peer && receiver != peer);
     }
 
-    fn kept(&self, now: Instant) -> impl Iterator<Item = Remedy> {
+    fn kept(&self, now: Instant) -> impl Iterator<Item = Bypass> {
         let current = self
-            .remedies
+            .bypasses
             .iter()
             .filter(move |(_, kept)| now < kept.until);
-        current.map(|(&(sender, receiver), kept)| Remedy {
+        current.map(|(&(sender, receiver), kept)| Bypass {
             sender,
             receiver,
             way: kept.way,
@@ -318,14 +318,14 @@ mod tests {
     }
 
     #[test]
-    fn a_remedy_is_reported_once_and_ends_with_time_or_with_the_session() {
+    fn a_bypass_is_reported_once_and_ends_with_time_or_with_the_session() {
         let (mut progress, start) = (Progress::default(), Instant::ZERO);
-        let remedy = Remedy {
+        let bypass = Bypass {
             sender: node(1),
             receiver: node(2),
             way: Way::Alone,
         };
-        assert!(progress.keep(start, remedy));
+        assert!(progress.keep(start, bypass));
         assert_eq!(progress.way(start, node(1), |_| true), Way::Alone);
         assert_eq!(
             progress.way(start, node(1), |_| false),
@@ -336,7 +336,7 @@ mod tests {
             progress.way(start + FORGOTTEN, node(1), |_| true),
             Way::Usual
         );
-        assert!(!progress.keep(start + FORGOTTEN, remedy));
+        assert!(!progress.keep(start + FORGOTTEN, bypass));
         progress.forget(node(2));
         assert_eq!(
             progress.way(start + FORGOTTEN, node(1), |_| true),

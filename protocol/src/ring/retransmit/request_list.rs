@@ -9,22 +9,22 @@ use crate::{
         output::Output,
     },
     ring_id::RingId,
-    wire::{Marks, MissingFrame, RTR_MAX, Remedy, RetransmitRange, Seq, Token, Way},
+    wire::{Bypass, Marks, MissingFrame, RTR_MAX, RetransmitRange, Seq, Token, Way},
 };
 
 /// Handles what a new token says about frames that do not arrive. If the ring ends, the visit does
 /// not take place.
 pub(crate) fn watch(common: &mut Common, token: &mut Token) -> Step {
     let me = common.me.node;
-    // A remedy tells a sender in which way its frames reach a receiver. Both must be members, or a
+    // A bypass tells a sender in which way its frames reach a receiver. Both must be members, or a
     // hostile member could add an entry and a warning with each token.
-    if let Some(remedy) = token
-        .remedy
-        .take_if(|remedy| remedy.sender == me || remedy.receiver == me)
-        && common.installed.has_node(remedy.receiver)
-        && common.installed.has_node(remedy.sender)
+    if let Some(bypass) = token
+        .bypass
+        .take_if(|bypass| bypass.sender == me || bypass.receiver == me)
+        && common.installed.has_node(bypass.receiver)
+        && common.installed.has_node(bypass.sender)
     {
-        keep(common, remedy);
+        keep(common, bypass);
     }
     let installed = &common.installed;
     let is_ours =
@@ -50,10 +50,10 @@ pub(crate) fn watch(common: &mut Common, token: &mut Token) -> Step {
     Step::Stay
 }
 
-/// Applies a remedy, and reports it unless it was reported before.
-fn keep(common: &mut Common, remedy: Remedy) {
-    if common.progress.keep(common.now, remedy) {
-        common.outputs.push_back(Output::Remedied(remedy));
+/// Applies a bypass, and reports it unless it was reported before.
+fn keep(common: &mut Common, bypass: Bypass) {
+    if common.progress.keep(common.now, bypass) {
+        common.outputs.push_back(Output::BypassFound(bypass));
     }
 }
 
@@ -194,13 +194,13 @@ pub(crate) fn request(common: &mut Common, token: &mut Token, lacking: &[Seq]) {
         && let sender = slot.head.sender
         && common.progress.on_repaired(now, timeout, sender, wait)
     {
-        let remedy = Remedy {
+        let bypass = Bypass {
             sender,
             receiver: me,
             way: wait.way,
         };
-        token.remedy = Some(remedy);
-        keep(common, remedy);
+        token.bypass = Some(bypass);
+        keep(common, bypass);
     }
     let own = token.missing.take_if(|missing| missing.node == me);
     let Some(&seq) = lacking.first() else { return };

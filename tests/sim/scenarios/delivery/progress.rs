@@ -72,8 +72,8 @@ fn send_for(world: &mut World, len: usize, duration: Duration) {
     }
 }
 
-/// The ways that a node has reported as remedies.
-fn remedies(world: &World, node: usize) -> Vec<Workaround> {
+/// The ways that a node has reported as bypasses.
+fn bypasses(world: &World, node: usize) -> Vec<Workaround> {
     let way = |(index, event): &(usize, NodeEvent)| match event {
         NodeEvent::SelectiveLoss { way, .. } if *index == node => Some(*way),
         _ => None,
@@ -100,7 +100,7 @@ fn failure_timeout(world: &World) -> Duration {
 
 /// Node a sends through the fault. The ring stays, no client waits long, and a reports `way`.
 /// Returns how many frames are still retransmitted after that.
-fn is_remedied(world: &mut World, case: &Case, len: usize, way: Workaround) -> u64 {
+fn is_bypassed(world: &mut World, case: &Case, len: usize, way: Workaround) -> u64 {
     let (start, before) = (world.now(), world.rings_told());
     send_for(world, len, Duration::from_secs(5));
     let so_far = resent(world);
@@ -111,7 +111,7 @@ fn is_remedied(world: &mut World, case: &Case, len: usize, way: Workaround) -> u
         world.most_rings_since(&before, case.names().iter().copied()),
         0
     );
-    let reported = remedies(world, 0);
+    let reported = bypasses(world, 0);
     assert!(
         !reported.is_empty() && reported.len() < case.nodes,
         "once for a receiver: {reported:?}"
@@ -141,7 +141,7 @@ fn a_driver_that_loses_offloaded_batches_is_avoided() {
             let mut world = cluster(case, Options::default());
             impair(&mut world, 0, paths, Offloaded);
             assert_eq!(
-                is_remedied(&mut world, case, 4_000, Workaround::NoOffload),
+                is_bypassed(&mut world, case, 4_000, Workaround::NoOffload),
                 0,
                 "{paths:?}"
             );
@@ -156,7 +156,7 @@ fn frames_of_a_size_that_is_lost_become_smaller() {
             let mut world = cluster(case, Options::default());
             impair(&mut world, 0, paths, Sized(1_000, usize::MAX));
             assert_eq!(
-                is_remedied(&mut world, case, 4_000, Workaround::SmallPackets),
+                is_bypassed(&mut world, case, 4_000, Workaround::SmallPackets),
                 0,
                 "{paths:?}"
             );
@@ -169,7 +169,7 @@ fn a_small_frame_whose_size_is_lost_is_split() {
     matrix(seed!(), &[3], |case| {
         let mut world = cluster(case, Options::default());
         impair(&mut world, 0, Paths::From(0), Sized(400, 540));
-        is_remedied(&mut world, case, 350, Workaround::SmallPackets);
+        is_bypassed(&mut world, case, 350, Workaround::SmallPackets);
     });
 }
 
@@ -188,7 +188,7 @@ fn frames_that_one_link_loses_take_the_other_one() {
         let link = world.links_in_use("a", "b")[0];
         impair(&mut world, link.into(), Paths::From(0), HOPELESS);
         assert_eq!(
-            is_remedied(&mut world, case, 4_000, Workaround::AllLinks),
+            is_bypassed(&mut world, case, 4_000, Workaround::AllLinks),
             0
         );
     });
@@ -200,7 +200,7 @@ fn frames_that_one_pair_loses_come_from_another_member() {
         let mut world = cluster(case, Options::default());
         // The token goes from the last node to a, so a is the first to see the requests.
         impair(&mut world, 0, Paths::Pair(0, case.nodes - 1), HOPELESS);
-        is_remedied(&mut world, case, 4_000, Workaround::OtherMembers);
+        is_bypassed(&mut world, case, 4_000, Workaround::OtherMembers);
     });
 }
 
@@ -479,7 +479,7 @@ fn deliveries_resume_although_a_path_loses_all_joins() {
 }
 
 #[test]
-fn random_loss_and_slow_paths_lead_to_no_remedy_and_no_exclusion() {
+fn random_loss_and_slow_paths_lead_to_no_bypass_and_no_exclusion() {
     for (loss, delay_ms) in [(300, 1), (100, 60)] {
         matrix(seed!(), &[2, 3], |case| {
             let mut world = cluster(case, Options::default());

@@ -136,7 +136,7 @@ fn drained(ring: &mut Ring, now: protocol::Instant) -> usize {
             Output::Send { .. } => sent += 1,
             Output::StoreRingSeq(seq) => ring.handle_stored(now, seq),
             Output::Configure(_) => ring.release_clients(now),
-            Output::Remedied(_) | Output::Stalled { .. } => {}
+            Output::BypassFound(_) | Output::Stalled { .. } => {}
             Output::CompareLinks(_) | Output::Deliver(_) | Output::Left => {}
         }
     }
