@@ -1,5 +1,5 @@
 //! The driver of the soak tests: it plays rounds in random order until the time is up. The method is
-//! in `docs/reference/soak.md`.
+//! in `docs/internals/testing.md`.
 //!
 //! `SOAK_MINUTES` sets the duration. `SEED` repeats a sequence of rounds, though not their timing.
 

@@ -1,6 +1,6 @@
 //! Random faults and administration for `SOAK_MINUTES`, once with each kind of fencing. `SEED`
 //! repeats the sequence of rounds, though not their timing. The method is in
-//! `docs/reference/soak.md`.
+//! `docs/internals/testing.md`.
 
 use std::{
     process::Stdio,

@@ -1,9 +1,8 @@
 //! The soak: random faults and administration on real daemons, with pacemaker and libcpg clients on
-//! top. Its method is in `docs/reference/soak.md`, and `tests/run soak` runs it.
+//! top. Its method is in `docs/internals/testing.md`, and `tests/run soak` runs it.
 //!
 //! `SOAK_MINUTES` sets the duration; without it, the test is skipped. `SEED` repeats a sequence of
-//! rounds, though not their timing. With `UPDATE=1`, a run that passes writes its figures to that
-//! page.
+//! rounds, though not their timing.
 
 mod figures;
 mod load;
@@ -11,7 +10,6 @@ mod testbed;
 mod usage;
 
 use std::{
-    env,
     panic::{self, AssertUnwindSafe},
     time::Duration,
 };
@@ -91,9 +89,6 @@ fn the_cluster_outlasts_random_faults_and_administration() -> Outcome {
     if let Err(panic) = result {
         // The logs are kept while the cluster is dropped.
         panic::resume_unwind(panic);
-    }
-    if env::var_os("UPDATE").is_some() {
-        figures::publish(&table);
     }
     Outcome::Holds
 }

@@ -190,16 +190,3 @@ impl Figures {
         table
     }
 }
-
-/// Replaces the table on the soak's page.
-pub(super) fn publish(table: &str) {
-    const BEGIN: &str = "<!-- figures: soak -->\n";
-    const END: &str = "<!-- /figures -->";
-    let path = format!("{REPOSITORY}/docs/reference/soak.md");
-    let page = fs::read_to_string(&path).expect("read the page");
-    let ((head, _), (_, tail)) = page
-        .split_once(BEGIN)
-        .zip(page.split_once(END))
-        .expect("the page has markers");
-    fs::write(path, format!("{head}{BEGIN}\n{table}\n{END}{tail}")).expect("write the page");
-}
