@@ -8,7 +8,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::Machines;
     let mut tests =
         system_tests![[Machines(&[])] resources_move_and_only_the_standby_of_the_restart_ends];
-    // They take ten minutes. `tests/run restarts` runs them.
+    // They take ten minutes. `tests/run maintenance` runs them.
     if env::var_os(ROUNDS).is_some() {
         tests.extend(system_tests![
             [Machines(&[])] many_rolling_restarts_of_which_half_are_killed,

@@ -358,7 +358,7 @@ fn failover_is_measured_beside_corosync_qdevice() -> Outcome {
         .ok()
         .and_then(|text| text.parse::<usize>().ok())
     else {
-        return Outcome::Skipped("`tests/run arbiter` runs it".to_owned());
+        return Outcome::Skipped("`tests/run differential` runs it".to_owned());
     };
     let rows = [
         ("arbiter", Tiebreaker::Arbiter, trials),
