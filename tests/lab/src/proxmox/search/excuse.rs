@@ -36,6 +36,22 @@ impl RoundHistory {
         self.was_never_stored(lost).then_some(Excuse::NeverStored)
     }
 
+    /// Whether a write that was kept lies between two lost ones of another node. Both sides have
+    /// then written at the same time, and nothing excuses that.
+    pub(super) fn shows_split_brain(&self, lost: &[AcknowledgedWrite]) -> bool {
+        // Of two grants of one lock, the history does not show which was kept.
+        let lost: Vec<_> = lost.iter().filter(|write| !write.is_lock()).collect();
+        let mut kept = self
+            .writes
+            .iter()
+            .filter(|write| !write.is_lock() && !lost.contains(write));
+        kept.any(|kept| {
+            let mut others = lost.iter().filter(|it| it.node != kept.node);
+            others.clone().any(|it| it.end_ns < kept.start_ns)
+                && others.any(|it| it.start_ns > kept.end_ns)
+        })
+    }
+
     fn was_never_stored(&self, lost: &AcknowledgedWrite) -> bool {
         let mut own_faults = self.faults_of(lost.node);
         if !own_faults.any(|span| span.end_ns > lost.start_ns) {
@@ -170,8 +186,21 @@ mod tests {
         );
     }
 
+    #[test]
+    fn writes_of_both_sides_at_the_same_time_are_a_split_brain() {
+        let history = history(2, "stall:1:9:0", &[(1, 1), (1, 2), (2, 3), (1, 4)]);
+        let writes = &history.writes;
+        assert!(!history.shows_split_brain(&writes[..2]));
+        assert!(history.shows_split_brain(&[writes[1].clone(), writes[3].clone()]));
+    }
+
     /// Each write is a node and a second. The first one is lost.
     fn excuse(nodes: NodeNumber, faults: &str, writes: &[(NodeNumber, u64)]) -> Option<Excuse> {
+        let history = history(nodes, faults, writes);
+        history.excuse(&history.writes[0])
+    }
+
+    fn history(nodes: NodeNumber, faults: &str, writes: &[(NodeNumber, u64)]) -> RoundHistory {
         let ns = |time: Duration| u64::try_from(time.as_nanos()).expect("it is short");
         let Round(faults) = faults.parse().expect("a round");
         let spans = faults.into_iter().map(|fault| FaultSpan {
@@ -185,12 +214,11 @@ mod tests {
             start_ns: ns(Duration::from_secs(second)),
             end_ns: ns(Duration::from_secs(second)),
         });
-        let history = RoundHistory {
+        RoundHistory {
             nodes,
             start_ns: 0,
             faults: spans.collect(),
             writes: writes.collect(),
-        };
-        history.excuse(&history.writes[0])
+        }
     }
 }

@@ -62,6 +62,7 @@ impl RoundVerdict {
         let excuses: Option<Vec<Excuse>> = lost.iter().map(|write| history.excuse(write)).collect();
         match excuses.as_deref() {
             Some([]) => Self::Kept,
+            _ if history.shows_split_brain(&lost) => Self::Broken(text),
             Some([excuse, ..]) => Self::Excused(*excuse, text),
             None => Self::Broken(text),
         }
