@@ -127,7 +127,7 @@ impl Testbed {
     }
 
     /// Hits the node with the resource, waits for the recovery, and brings the fenced node back.
-    /// Returns `None` if the resource has stayed, because the other node of a pair has lost.
+    /// Returns `None` if that node was not fenced: it came back in time, or its partner has lost.
     ///
     /// # Errors
     /// The first violation.
@@ -154,10 +154,29 @@ impl Testbed {
         } else {
             vec![victim]
         };
+        // systemd restarts corosync-qdevice, and with it the daemon. Only sbd delays that.
+        let may_return = self.setup.fencing == Fencing::Power
+            && self.setup.topology == Topology::Qdevice
+            && matches!(fault, Fault::Crash | Fault::CrashAndStop | Fault::Exit);
+        let is_back = may_return.then(|| {
+            let show_pid = "systemctl show -P MainPID corosync";
+            let pid = self.machines.run(victim, show_pid);
+            format!(
+                "[ $({show_pid}) != {} ] && corosync-quorumtool -s | grep 'Nodes: *2$'",
+                pid.trim()
+            )
+        });
         let began = SystemTime::now();
         fault.inject(&mut self.machines, victim, &self.nodes);
         self.wait("a node is fenced or reset", |testbed| {
-            !testbed.down.is_empty()
+            let succeeds = |script| {
+                testbed
+                    .machines
+                    .command(victim, script)
+                    .output()
+                    .is_ok_and(|it| it.status.success())
+            };
+            !testbed.down.is_empty() || is_back.as_deref().is_some_and(succeeds)
         })?;
         self.wait("a survivor writes", |testbed| {
             !testbed.down.contains(&testbed.writer().node)
@@ -165,10 +184,11 @@ impl Testbed {
         // A machine takes longer to boot than to be fenced. If it does not, sbd needs
         // SBD_DELAY_START.
         self.await_health()?;
+        let was_fenced = !self.down.is_empty();
         fault.repair(&self.machines, victim);
         self.recover()?;
         Ok(match self.disk.writers()[earlier_writers - 1..] {
-            [old, new, ..] => Some(Failover {
+            [old, new, ..] if was_fenced => Some(Failover {
                 promotion: new.first_write.duration_since(began).unwrap_or_default(),
                 margin: new
                     .first_write

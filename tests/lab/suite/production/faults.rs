@@ -222,7 +222,7 @@ fn trial(testbed: &mut Testbed, setup: Setup, fault: Fault) -> Result<Option<Fai
         Ok(Some(Failover { promotion, margin })) => {
             format!("promoted after {promotion:.1?}, {margin:.1?} after the last write")
         }
-        Ok(None) => "the other node was fenced".to_owned(),
+        Ok(None) => "this node was not fenced".to_owned(),
         Err(violation) => format!("VIOLATION: {violation}"),
     };
     println!("trial: {setup}: {fault:?}: {text}");
