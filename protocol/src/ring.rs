@@ -883,6 +883,7 @@ impl Ring {
             (Step::Recovery(token), State::Commit(commit)) => {
                 // All members have now read that this node comes from the installed ring.
                 self.abandoned = None;
+                self.roll_call.on_recovery(common, token.ring);
                 common.stats.recovery_entered += 1;
                 common.trace.note(|| TraceEvent::Entered(Phase::Recovery));
                 self.state = State::Recovery(Recovery::new(common, commit.retransmitter, token));

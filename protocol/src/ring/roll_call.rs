@@ -37,6 +37,7 @@ use super::{common::Common, flow::drain::Drain, timers::Timer};
 use crate::{
     identity::{Member, NodeId},
     links::{Destination, OVERDUE_MIN, Routing, Stall},
+    ring_id::RingId,
     time::Instant,
     wire,
 };
@@ -46,6 +47,9 @@ use crate::{
 pub(super) struct RollCall {
     /// The other members of the installed ring.
     callees: Vec<Callee>,
+    /// The rings before and after the latest Recovery: see [`Self::is_shared`].
+    previous_ring: Option<RingId>,
+    next_ring: Option<RingId>,
     pub(super) promises: Promises,
     /// `None` once the installed ring has ended.
     pub(super) drain: Option<Drain>,
@@ -55,6 +59,21 @@ pub(super) struct RollCall {
 }
 
 impl RollCall {
+    /// All members of `next` have accepted it, so any of them may install it from now on.
+    pub(super) fn on_recovery(&mut self, common: &Common, next: RingId) {
+        self.previous_ring = Some(common.installed.ring);
+        self.next_ring = Some(next);
+    }
+
+    /// Whether a member that names this ring is still with this node, and in no other partition.
+    ///
+    /// Members install a ring one after the other, as its token reaches them. If a lossy alpha holds
+    /// that token up between gamma and beta, these two must still renew each other's leases. The new
+    /// ring cannot get a quorum of its own meanwhile, because its sync needs both.
+    fn is_shared(&self, common: &Common, ring: RingId) -> bool {
+        ring == common.installed.ring || [self.previous_ring, self.next_ring].contains(&Some(ring))
+    }
+
     /// A ring was installed. Its other members are called from now on, if its token is overdue.
     pub(super) fn begin(&mut self, common: &mut Common) {
         let members = common.installed.members.iter();
@@ -118,8 +137,7 @@ impl RollCall {
 
     /// Handles the call of another member, or the answer to this node's call.
     pub(super) fn on_frame(&mut self, common: &mut Common, from: Member, call: wire::RollCall) {
-        // An answer says "I am still in your ring", so it exists only within one ring.
-        if call.ring != common.installed.ring || !common.installed.has_member(from) {
+        if !self.is_shared(common, call.ring) || !common.installed.has_member(from) {
             return;
         }
         // Only the member behind the slow link sees the queue, but all have to wait for it.

@@ -1,5 +1,4 @@
-//! Healthy nodes must keep quorum while another node is faulty. The trials run in virtual time,
-//! with fast failure detection.
+//! Healthy nodes must keep quorum while another node is faulty. The trials run in virtual time.
 
 use std::time::Duration;
 
@@ -9,7 +8,7 @@ use sim::{
     effort::short_or,
     schedule::Degradation,
     seed,
-    world::{Options, Seed},
+    world::{Options, Seed, Timing},
 };
 
 /// Checks that the healthy nodes are without quorum for at most 0.1 % of ten minutes in all, and
@@ -23,7 +22,7 @@ fn healthy_nodes_have_quorum(seed: &Seed, degradation: &Degradation, places: &[(
             degraded,
             duration: Duration::from_secs(60),
         };
-        let figures = trial.run(seed.clone());
+        let figures = trial.run(seed.clone(), Timing::migrated(nodes));
         let place = format!("{degradation:?}, node {} of {nodes}", degraded + 1);
         for (programs, share) in [("poll", figures.asked), ("subscribe", figures.heard)] {
             let (without, gap) = (share.without, share.gap_max);
@@ -78,6 +77,33 @@ fn a_node_that_is_hardly_heard_takes_no_quorum_from_the_others() {
         },
         &[(3, 0), (3, 2), (5, 2)],
     );
+}
+
+/// Such a node can hold up the first token of a ring for longer than a short lease lasts.
+#[test]
+fn members_keep_quorum_while_only_some_have_installed_their_ring() {
+    let trial = Trial {
+        nodes: 3,
+        degradation: Degradation::Loses {
+            sent: 900,
+            received: 0,
+        },
+        degraded: 0,
+        duration: Duration::from_secs(10),
+    };
+    for value in 0..short_or(15, 200) {
+        let figures = trial.run(Seed { value, ..seed!() }, Timing::fast(3));
+        assert!(
+            figures.asked.gap_max <= GAP_MAX,
+            "seed {value}: {:?}",
+            figures.asked.gap_max
+        );
+        assert!(
+            figures.broken.is_empty(),
+            "seed {value}: {:?}",
+            figures.broken
+        );
+    }
 }
 
 #[test]

@@ -76,9 +76,8 @@ pub struct Figures {
 }
 
 impl Trial {
-    /// Runs the trial.
-    pub fn run(&self, seed: Seed) -> Figures {
-        let timing = Timing::migrated(self.nodes);
+    /// Runs the trial with these timeouts.
+    pub fn run(&self, seed: Seed, timing: Timing) -> Figures {
         let crash_notifiers = self.degradation.is_of_the_disk();
         let mut world = calm_cluster_with(
             seed,
