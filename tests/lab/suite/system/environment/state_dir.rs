@@ -4,7 +4,8 @@
 use std::{collections::BTreeSet, fs, path::PathBuf, time::Duration};
 
 use lab::{
-    Client, ClientOptions, Cluster, Event, Spec, StateFault, compile, median, sandbox, system_tests,
+    Client, ClientOptions, Cluster, Event, NodeNumber, Spec, StateFault, compile, median, sandbox,
+    system_tests,
 };
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
@@ -15,6 +16,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [Libcpg] membership_changes_are_quick_while_a_state_directory_hangs,
         [Libcpg] a_daemon_starts_into_its_cluster_although_its_state_directory_takes_no_write,
         [] a_disk_that_is_slow_at_boot_costs_no_vote,
+        [] a_slow_disk_gives_no_quorum_to_a_node_that_lists_only_itself,
         [Libcpg] a_daemon_killed_at_any_moment_finds_a_good_record_and_repeats_no_ring,
         [Libcpg] a_daemon_that_finds_no_good_record_says_so_and_repeats_no_ring,
     ]
@@ -130,22 +132,45 @@ fn a_disk_that_is_slow_at_boot_costs_no_vote() {
         cluster.node_mut(number).terminate();
         cluster.node_mut(number).wait_end();
     }
+    cluster.start_node(1);
+    start_on_slow_disk(&mut cluster, 2);
+    cluster.wait_quorum(&[1, 2]);
+}
+
+/// Only its stored votes tell node 1 that the others exist.
+fn a_slow_disk_gives_no_quorum_to_a_node_that_lists_only_itself() {
+    let mut cluster = Cluster::start(Spec::with_quorum());
+    cluster.wait_quorum(&[1, 2, 3]);
+    cluster.node_mut(1).terminate();
+    cluster.node_mut(1).wait_end();
+    cluster.node(1).edit_config(|text| {
+        let others = text.find("[[nodelist.node]]\nnodeid = 2");
+        text[..others.expect("node 2 is listed")].to_owned()
+    });
+    start_on_slow_disk(&mut cluster, 1);
+    cluster.wait_ring(&[1]);
+    cluster.wait_quorum(&[2, 3]);
+    assert!(cluster.metrics(1).contains("\ncorosync_quorate 0"));
+}
+
+/// Starts a daemon on a disk that completes no `fsync` in the first 6 s.
+fn start_on_slow_disk(cluster: &mut Cluster, number: NodeNumber) {
     let hang = sandbox::root().join("hang");
     fs::write(&hang, "").expect("write a file");
     let library = compile("slow_fsync", &["-shared", "-fPIC"]);
     let preload = format!("LD_PRELOAD={}", library.display());
     let switch = format!("FSYNC_WAITS={}", hang.display());
     cluster
-        .node_mut(2)
+        .node_mut(number)
         .start_through(["env", &preload, &switch]);
-    cluster.start_node(1);
-    cluster.start_node(2);
+    cluster.start_node(number);
+    let node = cluster.node_mut(number);
     assert!(
-        !cluster.node_mut(2).is_ready_within(Duration::from_secs(6)),
+        !node.is_ready_within(Duration::from_secs(6)),
         "it has gone on without its votes"
     );
     fs::remove_file(hang).expect("remove a file");
-    cluster.wait_quorum(&[1, 2]);
+    node.wait_ready();
 }
 
 fn a_daemon_killed_at_any_moment_finds_a_good_record_and_repeats_no_ring() {
