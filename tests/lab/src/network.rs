@@ -252,7 +252,7 @@ impl Network {
         self.change(|faults| faults.lossy = vec![(number, percent)]);
     }
 
-    /// Drops each frame to a node with this probability from now on. What it sends arrives.
+    /// Drops each frame to a node on link 0 with this probability from now on. What it sends arrives.
     pub fn lose_to(&self, number: NodeNumber, percent: u8) {
         self.change(|faults| faults.lossy_receiver = Some((number, percent)));
     }
@@ -488,10 +488,8 @@ impl Faults {
             }
         }
         if let Some((number, percent)) = self.lossy_receiver {
-            for link in 0..links {
-                let port = port(link, number);
-                rules.push_str(&format!("  oifname \"{port}\" {} drop\n", share(percent)));
-            }
+            let port = port(0, number);
+            rules.push_str(&format!("  oifname \"{port}\" {} drop\n", share(percent)));
         }
         if let Some((from, bytes)) = self.narrow {
             for link in 0..links {

@@ -2,7 +2,7 @@
 
 use std::{env, fmt::Write as _, fs, path::PathBuf, process::Command, time::Duration};
 
-use crate::{Flavour, Network, NodeNumber, containers::Containers, sandbox::run};
+use crate::{Flavour, LinkNumber, Network, NodeNumber, containers::Containers, sandbox::run};
 
 /// What the machines need. A test declares it with
 /// [`Need::Machines`](crate::sandbox::Need::Machines).
@@ -23,6 +23,8 @@ pub struct Setup {
     pub nodes: NodeNumber,
     /// The number of further Proxmox machines, which are in no cluster.
     pub spares: NodeNumber,
+    /// The number of networks between the machines.
+    pub links: LinkNumber,
     /// Whether each member runs a guest under HA, so that its watchdog is armed.
     pub has_guests: bool,
     /// Whether the state of the daemon and of pmxcfs is on a disk that
@@ -31,6 +33,8 @@ pub struct Setup {
     /// Further lines for the section `totem`. By default they set the `token_coefficient` of
     /// recent Proxmox versions, 125. Older clusters have corosync's 650.
     pub totem: &'static [&'static str],
+    /// Further lines for the section `interface` of link 0.
+    pub interface: &'static [&'static str],
     /// Further lines for the section `system`.
     pub system: &'static [&'static str],
     /// How long each node's writer waits between two writes.
@@ -47,9 +51,11 @@ impl Setup {
             flavour: Flavour::under_test(),
             nodes,
             spares: 0,
+            links: 1,
             has_guests: false,
             has_state_disks: false,
             totem: &["token_coefficient: 125"],
+            interface: &[],
             system: &[],
             // Each node stores each write, so the load grows with the square of their number.
             write_interval: Duration::from_millis(if nodes > 8 { 1000 } else { 200 }),
@@ -97,7 +103,7 @@ impl Setup {
         packages.sort_unstable();
         packages.dedup();
 
-        let mut machines = Containers::create(self.nodes + self.spares, 1, &packages);
+        let mut machines = Containers::create(self.nodes + self.spares, self.links, &packages);
         machines.bind("/dev/fuse", "/dev/fuse");
         // The file that `pvecm create` writes has no `sched_rr: no`.
         machines.deny_real_time();
@@ -125,12 +131,17 @@ impl Setup {
     fn corosync_conf(self) -> String {
         let mut nodes = String::new();
         for number in 1..=self.nodes {
-            let address = Network::address(number);
             let _ = writeln!(
                 nodes,
-                "  node {{\n    name: node{number}\n    nodeid: {number}\n    quorum_votes: 1\n    ring0_addr: {address}\n  }}"
+                "  node {{\n    name: node{number}\n    nodeid: {number}\n    quorum_votes: 1"
             );
+            for link in 0..self.links {
+                let address = Network::address_on(link, number);
+                let _ = writeln!(nodes, "    ring{link}_addr: {address}");
+            }
+            nodes += "  }\n";
         }
+        let interface = [self.interface, &["linknumber: 0"]].concat().join("\n    ");
         let system = [
             &["allow_knet_handle_fallback: yes", "sched_rr: no"],
             self.system,
@@ -160,7 +171,7 @@ totem {{
   cluster_name: lab
   config_version: 1
   interface {{
-    linknumber: 0
+    {interface}
   }}
   ip_version: ipv4-6
   link_mode: passive

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use lab::{
-    Flavour, NodeNumber,
+    Flavour,
     proxmox::{Setup, Testbed},
     sandbox::Test,
     system_tests,
@@ -16,33 +16,58 @@ pub(super) fn tests() -> Vec<Test> {
     system_tests![
         [MACHINES] one_of_3_nodes_does_not_block_the_others,
         [MACHINES] one_of_3_nodes_is_measured_on_corosync,
+        [MACHINES] a_second_link_is_measured_on_both_daemons,
+        [MACHINES] patient_pings_are_measured_on_both_daemons,
         [MACHINES] one_of_32_nodes_does_not_block_the_others,
         [MACHINES] one_of_32_nodes_is_measured_on_corosync,
     ]
 }
 
 fn one_of_3_nodes_does_not_block_the_others() {
-    measure(Flavour::Ours, 3);
+    measure(Flavour::Ours, Setup::new(3));
 }
 
 fn one_of_3_nodes_is_measured_on_corosync() {
-    measure(Flavour::Debian, 3);
+    measure(Flavour::Debian, Setup::new(3));
+}
+
+/// The second link loses nothing.
+fn a_second_link_is_measured_on_both_daemons() {
+    measure_both(Setup {
+        links: 2,
+        ..Setup::new(3)
+    });
+}
+
+/// With these settings, knet takes a lossy link for dead less often.
+fn patient_pings_are_measured_on_both_daemons() {
+    measure_both(Setup {
+        interface: &[
+            "knet_ping_interval: 200",
+            "knet_ping_timeout: 5000",
+            "knet_pong_count: 1",
+        ],
+        ..Setup::new(3)
+    });
 }
 
 fn one_of_32_nodes_does_not_block_the_others() {
-    measure(Flavour::Ours, 32);
+    measure(Flavour::Ours, Setup::new(32));
 }
 
 fn one_of_32_nodes_is_measured_on_corosync() {
-    measure(Flavour::Debian, 32);
+    measure(Flavour::Debian, Setup::new(32));
+}
+
+fn measure_both(setup: Setup) {
+    measure(Flavour::Ours, setup);
+    measure(Flavour::Debian, setup);
 }
 
 /// Without HA, because a reset would end the gap that is measured.
-fn measure(flavour: Flavour, nodes: NodeNumber) {
-    let mut bed = Testbed::start(Setup {
-        flavour,
-        ..Setup::new(nodes)
-    });
+fn measure(flavour: Flavour, setup: Setup) {
+    let nodes = setup.nodes;
+    let mut bed = Testbed::start(Setup { flavour, ..setup });
     if flavour == Flavour::Debian {
         bed.tolerate_outages();
         bed.tolerate_losses();
