@@ -661,17 +661,24 @@ impl Ring {
         Ok(())
     }
 
-    /// Installs a ring that other members have installed after this node had given it up, and ends
-    /// it at once.
+    /// Installs a ring that other members have installed after this node had given it up.
     ///
     /// Otherwise they would come from different rings next time. Clients would see this node leave
     /// and return, although it was never away, and Pacemaker would fence it.
+    ///
+    /// The gathering goes on, with all that this node has learned since. If it forgot who has stalled
+    /// that ring, it would choose the same node again.
     fn install_late(&mut self, recovery: Recovery, informant: NodeId) {
         recovery.install(&mut self.common);
-        self.common.stats.count_operational();
+        self.common.stats.operational_entered += 1;
         debug!(ring = %self.common.installed.ring, "installed a ring that has already ended");
         self.roll_call.begin(&mut self.common);
-        self.step(Step::gather(GatherCause::Join(informant)));
+        self.roll_call.drain = None;
+        self.common.reach.on_gather();
+        // The commit token already says that this node comes from the ring before.
+        if matches!(self.state, State::Commit(_)) {
+            self.step(Step::gather(GatherCause::Join(informant)));
+        }
     }
 
     fn on_token(&mut self, from: Member, token: Token) {
@@ -890,6 +897,8 @@ impl Ring {
                 Step::Stay
             }
             (Step::Operational(token), State::Recovery(recovery)) => {
+                common.reach.on_operational(recovery.retransmitter.route());
+                common.damping.on_operational();
                 let retransmitter = recovery.install(common);
                 common.stats.count_operational();
                 common

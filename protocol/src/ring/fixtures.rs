@@ -140,4 +140,5 @@ pub fn record_flap(ring: &mut Ring, now: Instant, peer: Member) {
     let members = &installed.members[..];
     let records = damping.next_records(now, members, members, [peer].into_iter());
     damping.adopt(now, &records);
+    damping.on_operational();
 }

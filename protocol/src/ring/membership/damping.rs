@@ -124,6 +124,10 @@ impl Damping {
             .map(|record| (record.member.node, *record))
             .collect();
         self.adopted = now;
+    }
+
+    /// The gathering has ended, so a stall is no longer the cause of the next loss.
+    pub(crate) fn on_operational(&mut self) {
         self.has_stalled = false;
     }
 
@@ -321,6 +325,7 @@ mod tests {
         fn install(&mut self, now: u64, with: Option<Member>) {
             let new: Vec<_> = [member(1)].into_iter().chain(with).collect();
             self.damping.adopt(at(now), &self.records(now, &new, None));
+            self.damping.on_operational();
             self.ring = new;
         }
 

@@ -80,7 +80,7 @@ impl PeerState {
         };
     }
 
-    pub(super) fn on_installed(&mut self, is_member: bool) {
+    pub(super) fn on_operational(&mut self, is_member: bool) {
         self.role = if is_member {
             Role::Member
         } else {

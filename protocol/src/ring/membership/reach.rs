@@ -121,14 +121,18 @@ impl Reach {
         self.write_own_row();
     }
 
-    /// A ring of `members` is installed. Rows of nodes that are neither members nor up are dropped,
-    /// and unresponsive peers get another chance.
+    /// A ring of `members` is installed.
     pub(crate) fn on_installed(&mut self, members: &[Member]) {
         self.ring = members.to_vec();
         self.is_installed = true;
+    }
+
+    /// The gathering has ended with a ring of `members`. Rows of nodes that are neither members nor
+    /// up are dropped, and unresponsive peers get another chance.
+    pub(crate) fn on_operational(&mut self, members: &[Member]) {
         self.declined.clear();
         for (&node, peer) in &mut self.peers {
-            peer.on_installed(members.iter().any(|member| member.node == node));
+            peer.on_operational(members.iter().any(|member| member.node == node));
         }
         let up: Vec<_> = self.peers().collect();
         self.retain(|owner| up.contains(&owner) || members.contains(&owner));
@@ -381,6 +385,7 @@ mod tests {
         let mut one = reach(1, &[2, 3]);
         one.set_unresponsive(member(3));
         assert_eq!(one.group(&all(3)), all(2));
+        one.on_operational(&all(2));
         one.on_installed(&all(2));
         assert_eq!(one.group(&all(3)), all(3));
         assert_eq!(one.version(), 4);
@@ -390,6 +395,7 @@ mod tests {
     fn the_latest_ring_with_quorum_names_the_incumbents_and_the_damped_nodes() {
         let in_ring = |me, peers: &[u32], seq, ring: &[Member], damped: Vec<Member>| {
             let mut reach = reach(me, peers);
+            reach.on_operational(ring);
             reach.on_installed(ring);
             reach.set_ring_report(RingSeq(seq), damped);
             reach.rows.table(all(3))
@@ -413,8 +419,10 @@ mod tests {
     #[test]
     fn a_node_that_has_installed_a_later_ring_without_quorum_is_no_incumbent() {
         let (mut one, mut two) = (reach(1, &[2, 3]), reach(2, &[1, 3]));
+        one.on_operational(&all(3));
         one.on_installed(&all(3));
         one.set_ring_report(RingSeq(4), Vec::new());
+        two.on_operational(&[member(2)]);
         two.on_installed(&[member(2)]);
         two.set_ring_report(RingSeq(8), Vec::new());
         assert_eq!(incumbents(&one.rows, &all(3)), 0b111);
@@ -437,6 +445,7 @@ mod tests {
             one.is_news(member(5000), 1),
             "many senders do not block a new one"
         );
+        one.on_operational(&all(1));
         one.on_installed(&all(1));
         assert_eq!((one.rows.len(), one.serials.len()), (0, 0));
     }
