@@ -11,7 +11,7 @@ use std::{
     env,
     fmt::Write as _,
     fs::{self, File},
-    os::unix::fs::MetadataExt as _,
+    os::unix::fs::{MetadataExt as _, symlink},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     sync::{
@@ -592,12 +592,23 @@ pub fn package() -> &'static Path {
     })
 }
 
-/// Builds a package from the binaries under test. `kind`: `deb` or `rpm`.
+/// Builds a package from the binaries under test, once for all tests of a run. `kind`: `deb` or `rpm`.
 ///
 /// # Panics
 /// If that fails.
 #[must_use]
 pub fn build_package(kind: &str) -> PathBuf {
+    let directory = crate::runner::shared_directory();
+    let lock = File::create(directory.join(format!("{kind}.lock"))).expect("create a file");
+    lock.lock().expect("lock a file");
+    let link = directory.join(kind);
+    if !link.exists() {
+        symlink(build_package_in(&directory, kind), &link).expect("create a link");
+    }
+    fs::read_link(link).expect("read a link")
+}
+
+fn build_package_in(directory: &Path, kind: &str) -> PathBuf {
     let output = Command::new(concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../../packaging/build"
@@ -609,7 +620,7 @@ pub fn build_package(kind: &str) -> PathBuf {
             .expect("a program is in a directory"),
     )
     .arg("--output")
-    .arg(sandbox::root())
+    .arg(directory)
     .arg(kind)
     // Debug symbols and compression take most of the time.
     .envs([

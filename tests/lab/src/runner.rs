@@ -4,6 +4,7 @@
 
 use std::{
     env, fs,
+    path::PathBuf,
     process::{ExitCode, Stdio},
     sync::{PoisonError, RwLock},
     thread,
@@ -12,7 +13,7 @@ use std::{
 
 use libtest_mimic::{Arguments, Completion, Failed, Trial};
 
-use crate::sandbox::{self, Outcome, Sandbox, Test};
+use crate::sandbox::{self, Outcome, Root, Sandbox, Test};
 
 /// Which tests belong to the short run, and which need the machine to themselves. Each entry is the
 /// start of a test's name.
@@ -61,11 +62,13 @@ pub fn run(mut tests: Vec<Test>, plan: Plan) -> ExitCode {
         sandbox::build_workspace();
     }
     let is_verbose = arguments.nocapture || arguments.show_output;
+    let shared = Root::new();
     let trial = |test: Test| {
         let job = Job {
             test,
             is_exclusive: matches(plan.exclusive, &test),
             is_verbose,
+            shared: shared.path().to_owned(),
         };
         let sandbox = sandbox
             .clone()
@@ -84,6 +87,8 @@ struct Job {
     is_exclusive: bool,
     /// Whether to print the output of a test that has passed.
     is_verbose: bool,
+    /// See [`shared_directory`].
+    shared: PathBuf,
 }
 
 impl Job {
@@ -102,6 +107,7 @@ impl Job {
         let log = root.path().join("output");
         let file = fs::File::create(&log)?;
         command.env(TEST_VARIABLE, name(&self.test));
+        command.env(SHARED_VARIABLE, &self.shared);
         let start = Instant::now();
         let status = command
             .stdin(Stdio::null())
@@ -150,6 +156,11 @@ pub(crate) fn running_test() -> String {
     env::var(TEST_VARIABLE).unwrap_or_else(|_| "bench".to_owned())
 }
 
+/// A directory for what all tests of this run can reuse.
+pub(crate) fn shared_directory() -> PathBuf {
+    env::var_os(SHARED_VARIABLE).map_or_else(|| sandbox::root().to_owned(), PathBuf::from)
+}
+
 /// A test's path without the name of the test binary.
 fn name(test: &Test) -> &'static str {
     test.name
@@ -162,5 +173,6 @@ fn matches(starts: &[&str], test: &Test) -> bool {
 }
 
 const TEST_VARIABLE: &str = "CLUSTER_TEST_NAME";
+const SHARED_VARIABLE: &str = "CLUSTER_TEST_SHARED";
 /// Holds the reason, if the test has skipped itself.
 const SKIPPED_FILE: &str = "skipped";

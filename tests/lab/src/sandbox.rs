@@ -56,27 +56,32 @@ impl Sandbox {
 
     /// A command that runs this binary in new namespaces, and the directory for its files.
     pub(crate) fn command(self) -> (Root, Command) {
-        static COUNT: AtomicU32 = AtomicU32::new(0);
-        let name = format!(
-            "{ROOT_PREFIX}{}.{}",
-            std::process::id(),
-            COUNT.fetch_add(1, Ordering::Relaxed)
-        );
-        let root = Root(env::temp_dir().join(name));
-        // Left by an earlier run with the same process id that was killed.
-        drop(fs::remove_dir_all(root.path()));
-        fs::create_dir_all(root.path()).expect("create the directory for the test's files");
+        let root = Root::new();
         let mut command = isolated(self.flags);
         command.arg(self.binary).env(ROOT_VARIABLE, root.path());
         (root, command)
     }
 }
 
-/// The directory of one sandbox. Dropping the value removes it.
+/// The directory of one sandbox, or of one run. Dropping the value removes it.
 #[derive(Debug)]
 pub(crate) struct Root(PathBuf);
 
 impl Root {
+    pub(crate) fn new() -> Self {
+        static COUNT: AtomicU32 = AtomicU32::new(0);
+        let name = format!(
+            "{ROOT_PREFIX}{}.{}",
+            std::process::id(),
+            COUNT.fetch_add(1, Ordering::Relaxed)
+        );
+        let root = Self(env::temp_dir().join(name));
+        // Left by an earlier run with the same process id that was killed.
+        drop(fs::remove_dir_all(root.path()));
+        fs::create_dir_all(root.path()).expect("create the directory for the test's files");
+        root
+    }
+
     pub(crate) fn path(&self) -> &Path {
         &self.0
     }
