@@ -111,10 +111,12 @@ impl State {
         {
             stuck_token::acknowledge(common, retransmitter, token.hop.into());
         }
+        // A duplicate does no harm below: Commit and Recovery accept each hop only once.
         match self {
             Self::Gather(gather) => gather.on_commit_token(common, token),
             Self::Commit(commit) => commit.on_commit_token(common, token),
             Self::Recovery(recovery) => recovery.on_commit_token(common, &token),
+            // Only Gather takes up a new proposal, because it must match the members chosen there.
             Self::Listen | Self::Operational(_) | Self::Left => Step::Stay,
         }
     }

@@ -154,6 +154,8 @@ impl<C: LoadedConfig> FileStore<C> {
                 self.writer.retry();
             }
             FileRequest::RecordAgreement(file) => {
+                // The node names the last file that was reported to it. A newer one may be on its way
+                // to the disk, and must not inherit the agreement.
                 if file.digest == self.file.digest {
                     self.file.agreement = file.agreement;
                 }

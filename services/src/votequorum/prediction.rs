@@ -104,6 +104,8 @@ impl QuorumPredictor {
             };
             return NodeVotes::new(settings, VoteHistory::FirstStart, machine).vote_report();
         };
+        // Its record cannot be read from here. Assume that it equals ours, and that the node has
+        // missed any force. The cluster id and the lease do not affect a report.
         let record = StoredVotes {
             disk: machine.disk,
             forced: None,

@@ -144,6 +144,7 @@ impl Commit {
             .route()
             .iter()
             .copied());
+        // A node outside the proposed ring must not keep it from forming. It can merge later.
         match self.retransmitter.route().contains(&from) {
             true if dissents => Step::gather(GatherCause::Join(from.node)),
             true if gave_up => Step::gather(GatherCause::Refused(from.node)),
