@@ -163,6 +163,9 @@ impl Pmxcfs {
         } else {
             self.incumbents.clear();
         }
+        if self.outcome != VoteOutcome::TooFew {
+            self.leavers.handle_quorum(&self.group);
+        }
         let this = self.node.get();
         let pair = |other| {
             votes

@@ -16,8 +16,9 @@ use protocol::{Instant, mutant};
 #[derive(Debug, Default)]
 pub(super) struct Leavers {
     nodes: BTreeSet<u32>,
-    /// The nodes that were in the group when it was last followed.
-    group: Vec<u32>,
+    /// The nodes that have stayed in the group since it last had quorum, or since the sync. Others
+    /// have acknowledged nothing meanwhile, and two that crash in turn would be awaited forever.
+    writers: Option<Vec<u32>>,
     /// `None` unless this node is a leaver.
     gives_up_at: Option<Instant>,
 }
@@ -28,9 +29,15 @@ impl Leavers {
         if mutant!(LeaversNotAwaited) {
             return;
         }
-        self.nodes.extend(&self.group);
+        let writers = self.writers.get_or_insert_with(|| group.to_vec());
+        self.nodes.extend(&*writers);
         self.nodes.retain(|node| !group.contains(node));
-        self.group = group.to_vec();
+        writers.retain(|node| group.contains(node));
+    }
+
+    /// This group can write.
+    pub(super) fn handle_quorum(&mut self, group: &[u32]) {
+        self.writers = Some(group.to_vec());
     }
 
     pub(super) fn is_empty(&self) -> bool {

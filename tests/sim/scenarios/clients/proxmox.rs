@@ -33,6 +33,16 @@ fn a_pmxcfs_that_stays_away_is_awaited_for_a_limited_time() {
 }
 
 #[test]
+fn two_pmxcfs_that_keep_crashing_in_turn_are_awaited_only_once() {
+    let mut faults = "kill:1:1:8".to_owned();
+    for start in [0, 14, 28, 42] {
+        faults += &format!(" kill:4:12:{start} kill:5:12:{}", start + 7);
+    }
+    let gaps = plans::gaps(&plans::steady(plans::FIVE, &faults));
+    assert!(gaps[1] < 18, "{gaps:?}");
+}
+
+#[test]
 fn a_minority_undoes_no_write_of_the_majority() {
     plans::a_minority_returns_to_an_idle_majority();
 }
