@@ -129,6 +129,9 @@ fn random() {
         };
         let result = Round::with_faults(seed, &faults).play();
         println!("seed {seed}: {result:.1?}");
+        if let Some(excuse) = result.as_ref().ok().and_then(|result| result.excuse) {
+            excused.entry(excuse).or_default().push(seed);
+        }
         failed.extend(result.is_err().then_some(seed));
     }
     println!(
