@@ -52,7 +52,7 @@ fn is_cheap(matrix: &Matrix, links: usize) {
             case.nodes
         );
         assert!(
-            most <= DATAGRAMS_MAX,
+            most <= DATAGRAMS_MAX + link_checks(&world),
             "datagrams a second from each node: {sent:?}"
         );
         assert_eq!(
@@ -60,6 +60,18 @@ fn is_cheap(matrix: &Matrix, links: usize) {
             0
         );
     });
+}
+
+/// The pings a second with which a node notices a dead redundant link in time (decision 0015): three
+/// on each link within that time. `fast` makes no such promise, and needs none.
+fn link_checks(world: &World) -> u64 {
+    let Options { links, timing, .. } = world.options;
+    if links == 1 {
+        return 0;
+    }
+    let pings = 3 * links * (world.nodes().len() - 1);
+    let time = timing.ping.timeout - timing.ping.interval;
+    (pings as f64 / time.as_secs_f64()) as u64
 }
 
 #[test]
@@ -190,7 +202,10 @@ fn finds_the_dead(matrix: &Matrix, is_killed: bool, bound: Duration) {
         let bound = if is_killed {
             bound
         } else {
-            bound + world.options.timing.peer_timeout
+            // The survivors time out one after the other, and a large cluster paces the joins that
+            // report this (decision 0026).
+            let above_small = u32::try_from(case.nodes.saturating_sub(16)).expect("few nodes");
+            bound + world.options.timing.peer_timeout + Duration::from_millis(5) * above_small
         };
         world.crash(case.names()[victim]);
         let took = world.run_until_rings(&[&rest], 10 * bound);
