@@ -389,8 +389,9 @@ fn one_token_serves_two_nodes_that_request_it_at_once() {
         let before = rings.monitor.counts;
         rings.send(2, 100, Guarantee::Agreed);
         rings.send(nodes, 100, Guarantee::Agreed);
-        // The second node asks the first one again, which has taken the token.
-        rings.run_until_delivered(HOP_MAX * (nodes + 4));
+        // The second node asks the first one again, which has taken the token. A sender gets its own
+        // message one rotation after the others (decision 0031).
+        rings.run_until_delivered(HOP_MAX * (2 * nodes + 4));
         rings.run_for(Duration::from_millis(50));
         let after = rings.monitor.counts;
         let rotations = (after.tokens - before.tokens).div_ceil(u64::from(nodes));
