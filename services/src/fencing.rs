@@ -8,7 +8,7 @@
 //! | a ring without the majority first; the ring does this for every client | this node was evicted | The controller acts on the others' loss with quorum. | Debian 12 | `EvictedMergesAtOnce` |
 //! | the merge waits until that ring's events are read | the same | The controller erases the others' promotion scores. | Debian 12 | `RejoinBeforeRead` |
 //! | a node that the others wait for exits: see [`evictions`] | diskless sbd; an eviction, or a respawned controller | Its return ends sbd's countdown, but not the others' wait. | Debian 12 | `EvictedNodeRejoins` |
-//! | sbd gets no sign of life, and a view without quorum is an exit | diskless sbd, after a pause | The countdown starts again, and ends after that wait. | Debian 12 | `SbdReassuredAfterPause` |
+//! | sbd gets no sign of life, and a view without quorum is an exit | diskless sbd; the view is late, after a pause or a second failure | The countdown starts too late, and ends after that wait. | Debian 12 | `SbdReassuredAfterPause` |
 //! | the fencer's messages wait: see [`fencer_delay`] | diskless sbd, an eviction | With 5 s and 10 s, the wait ends before the reset. | Debian 12 | `FencerNotDelayed` |
 //! | a returning quorum waits for stragglers | the same | After a dead switch, the last ports' nodes are reset. | Debian 12 | `StragglersEvicted` |
 //!
@@ -24,7 +24,7 @@ use api::FencingMode;
 use bytes::Bytes;
 use ipc::message::ClientId;
 use protocol::{Instant, Member, NodeId, mutant};
-use votes::lease::RingWatch;
+use votes::lease::{QuorumLease, RingWatch, with_margin};
 
 use self::{evictions::Evictions, fencer_delay::FencerDelay};
 use crate::{
@@ -47,6 +47,10 @@ const STRAGGLER_WAIT: Duration = Duration::from_secs(4);
 /// Pacemaker needs about 2 s to start. It may not start at all.
 const CONTROLLER_WAIT: Duration = Duration::from_secs(5);
 
+/// A minority's view may come this much later than the majority's. The [`fencer_delay`] makes up
+/// for that.
+const VIEW_LAG_MAX: Duration = Duration::from_millis(1_500);
+
 /// One node's part in these rules.
 #[derive(Debug)]
 pub(crate) struct Fencing {
@@ -56,6 +60,8 @@ pub(crate) struct Fencing {
     evictions: Evictions,
     /// `None` once the token or a new view has shown what the others did meanwhile.
     pause: Option<Pause>,
+    /// The lease has expired, and a ring that forms after this time is too late for sbd.
+    ring_due: Option<Instant>,
     fencer_delay: FencerDelay,
     /// The shutdown trackers when a controller was last seen. One is Pacemaker's main process.
     controller_parents: Vec<ClientId>,
@@ -79,6 +85,7 @@ impl Fencing {
             sbd_has_disk: false,
             evictions: Evictions::default(),
             pause: None,
+            ring_due: None,
             fencer_delay: FencerDelay::default(),
             controller_parents: Vec::new(),
             silent_until: None,
@@ -179,6 +186,7 @@ impl Fencing {
     /// Clients are about to get a view of these members.
     pub(crate) fn activate(&mut self, now: Instant, members: &[Member], cpg: &Cpg) {
         self.pause = None;
+        self.ring_due = None;
         if mutant!(FencerNotDelayed) {
             return;
         }
@@ -231,7 +239,7 @@ impl Fencing {
     }
 }
 
-/// Pauses of this daemon.
+/// Views that come later here than on the nodes that have evicted this one.
 impl Fencing {
     /// The daemon runs again after a pause of this `length`. The others wait for `timeout`.
     pub(crate) fn handle_pause(&mut self, now: Instant, length: Duration, timeout: Duration) {
@@ -257,16 +265,28 @@ impl Fencing {
         });
     }
 
+    /// The others may evict this node as soon as its lease and the margin for their clocks are over.
+    pub(crate) fn follow_lease(&mut self, now: Instant, lease: &QuorumLease) {
+        if lease.awaits_token() {
+            let margin = with_margin(lease.length()) - lease.length();
+            self.ring_due.get_or_insert(now + margin + VIEW_LAG_MAX);
+        } else {
+            // A ring that came too late stays so until clients get its view.
+            self.ring_due.take_if(|due| now < *due || lease.is_held());
+        }
+    }
+
     /// Whether sbd must get no sign of life: no answer, and no view without quorum.
     ///
-    /// After a pause, this node waits longer for the others than they wait for it. If it is cut off,
-    /// a countdown that began only with its own new view would end after they have started its
-    /// resources.
+    /// This node can wait longer for the others than they wait for it: after a pause, or if another
+    /// node of its minority fails meanwhile. A countdown that began only with its own new view would
+    /// end after they have started its resources.
     pub(crate) fn must_not_reassure_sbd(&self, now: Instant, mode: FencingMode) -> bool {
         if mutant!(SbdReassuredAfterPause) {
             return false;
         }
-        self.pause.is_some_and(|pause| pause.eviction <= now) && self.relies_on_reset(mode)
+        let due = earlier(self.pause.map(|pause| pause.eviction), self.ring_due);
+        due.is_some_and(|due| due <= now) && self.relies_on_reset(mode)
     }
 }
 

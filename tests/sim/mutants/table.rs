@@ -5,13 +5,13 @@ use protocol::mutant::Mutant;
 
 use crate::{probe::Probe, scenarios};
 
-/// A schedule, by its name.
+/// Schedules, by their names.
 macro_rules! scenario {
-    ($name:ident) => {
-        vec![Probe::Scenario {
+    ($($name:ident),+) => {
+        vec![$(Probe::Scenario {
             name: stringify!($name),
             run: scenarios::$name,
-        }]
+        }),+]
     };
 }
 
@@ -35,7 +35,10 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::RingNotInstalledLate => scenario!(a_cut_ends_while_the_next_ring_is_installed),
         M::EvictedNodeRejoins => scenario!(a_cut_ends_just_after_the_eviction),
         M::FencerNotDelayed => scenario!(a_node_stays_cut_off),
-        M::SbdReassuredAfterPause => scenario!(a_daemon_is_paused_and_stays_cut_off),
+        M::SbdReassuredAfterPause => scenario!(
+            a_second_node_of_a_minority_fails,
+            a_daemon_is_paused_and_stays_cut_off
+        ),
         M::PauseCountsAsSilence => scenario!(all_machines_pause_and_resume_in_turn),
         M::StragglersEvicted => scenario!(one_port_of_a_dead_switch_returns_late),
         M::CrashNoticeUnderPacemaker => scenario!(a_daemon_crashes_and_is_restarted),

@@ -17,6 +17,11 @@ fn a_cut_ends_while_the_next_ring_is_installed() {
 }
 
 #[test]
+fn a_second_node_of_a_minority_fails() {
+    plans::a_second_node_of_a_minority_fails();
+}
+
+#[test]
 fn a_node_stays_cut_off() {
     plans::a_node_stays_cut_off();
 }

@@ -15,6 +15,7 @@ const SHORT_SBD: u64 = 5;
 const LONG_SBD: u64 = 1;
 const NO_FENCING: u64 = 17;
 const PAIR_WITH_SHORT_SBD: u64 = 83;
+const FIVE_WITH_SHORT_SBD: u64 = 10;
 
 fn play(cluster: u64, faults: &str) -> RoundResult {
     let round = Round::with_faults(cluster, faults);
@@ -45,6 +46,14 @@ pub(crate) fn a_daemon_is_paused_and_stays_cut_off() {
     }
     // The next ring of a pair is installed long before the arbiter has decided on it.
     play(PAIR_WITH_SHORT_SBD, "stall:1:5.4:0 cut:1:30:0");
+}
+
+/// Node 1 waits another round for node 2, while the majority has evicted both.
+pub(crate) fn a_second_node_of_a_minority_fails() {
+    for second in ["crash:2:1:8.8", "power:2:30:7", "stall:2:20:6"] {
+        let result = play(FIVE_WITH_SHORT_SBD, &format!("split:1:30:0 {second}"));
+        assert_eq!(result.lost.last().filter(|node| **node > 1), None);
+    }
 }
 
 pub(crate) fn all_machines_pause_and_resume_in_turn() {
