@@ -84,6 +84,8 @@ fn lose_power_during_restarts(fencing: Fencing, origin: Origin) {
             let during = outage(testbed, Fault::PowerLoss)?;
             println!("{fencing:?}, {step}: {during:.1?}, plain failover {plain:.1?}");
             // If the victim has just won the election of a controller, pacemaker waits for it.
+            // An election also stalls if a controller stops in it. That timer starts only when the
+            // controller is back, so it adds to the time of the restart.
             let survivors = [victim % 3 + 1, (victim + 1) % 3 + 1];
             let timeouts = testbed.machines.run_on(
                 &survivors,
@@ -94,7 +96,7 @@ fn lose_power_during_restarts(fencing: Fencing, origin: Origin) {
             } else {
                 DC_DEADTIME
             };
-            assert!(during <= (plain * 3 / 2).max(plain + election));
+            assert!(during <= plain * 3 / 2 + election);
             // Both survivors run their instance, so neither is in standby.
             testbed.await_health()?;
         }
