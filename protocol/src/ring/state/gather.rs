@@ -198,6 +198,12 @@ impl Gather {
             .iter()
             .filter(|&(_, &wants_me)| !wants_me && !is_early);
         let mut declined: BTreeSet<_> = declined.map(|(&member, _)| member).collect();
+        // A member that has restarted may not know yet that its links are up. Once declined, it
+        // would never choose this node, and the ring would wait for it in vain.
+        if common.now < self.restart_deadline(common) {
+            let installed = &common.installed;
+            declined.retain(|&it| installed.has_member(it) || !installed.has_node(it.node));
+        }
         // gamma resumes from a pause, and finds that alpha and beta have evicted it. In a direct
         // merge, its clients would have quorum again before they had read of its loss, and would
         // act on their last messages and on the others' departure as a part of the majority. So
@@ -530,7 +536,6 @@ impl Gather {
 
     /// A restart shows before the new daemon's links are up. If the ring did not wait for them,
     /// clients would see a view without the node, and Pacemaker would start its resources elsewhere.
-    /// The node gets as much time as if it had stayed silent.
     fn awaits_restarted(&self, common: &Common) -> bool {
         let Some(node) = self.restarted else {
             return false;
@@ -538,8 +543,13 @@ impl Gather {
         let mut incarnations = self.candidates(common).filter(|member| member.node == node);
         let is_decided =
             incarnations.any(|it| self.chosen.contains(&it) || self.is_kept_out(common, it));
+        !is_decided && common.now < self.restart_deadline(common)
+    }
+
+    /// A member that restarts gets as much time as if it had stayed silent.
+    fn restart_deadline(&self, common: &Common) -> Instant {
         let eviction = common.visits.last + common.token_timeout();
-        !is_decided && common.now < eviction.max(self.began + common.settings.listen)
+        eviction.max(self.began + common.settings.listen)
     }
 
     /// Accepts a proposed ring if its members are the ones that this node has chosen. If this node

@@ -7,7 +7,7 @@ use sim::{
     network::Quality,
     pacemaker::{Round, RoundResult, Stacks},
     seed,
-    world::{Options, Timing, World},
+    world::{Options, Seed, Timing, World},
 };
 
 /// Seeds for three migrated nodes: with diskless sbd of 5 s, with one of 15 s, and without.
@@ -87,14 +87,15 @@ pub(crate) fn a_busy_controller_is_evicted() {
 
 pub(crate) fn a_restarted_daemon_waits_for_its_controller() {
     // The long delay stands for a machine that is too busy to answer.
-    for (has_controller, delay_ms) in [(true, 25), (false, 25), (true, 200)] {
+    let cases = [(true, 25), (false, 25), (true, 200)].repeat(8);
+    for (value, (has_controller, delay_ms)) in (0..).zip(cases) {
         let options = Options {
             timing: Timing::migrated(3),
             // The exchange of keys then takes longer than a ring of the others.
             protection: Protection::Aes256Gcm(ClusterKey(vec![7; 128].into())),
             ..Options::default()
         };
-        let mut world = World::started(seed!(), ["a", "b", "c"], options);
+        let mut world = World::started(Seed { value, ..seed!() }, ["a", "b", "c"], options);
         world.run_until_operational();
         let before = world.rings_told();
         world.crash("a");
