@@ -215,7 +215,12 @@ fn network(trial: &mut Trial) {
             "corosync_last_event_timestamp_seconds{kind=\"address_taken\",node=\"2\",cause=\"address_taken\"}",
         ),
     };
-    trial.play(&address, |cluster| take_address(cluster, 2, &[1, 3, 4]));
+    trial.play(&address, |cluster| {
+        take_address(cluster, 2, &[1, 3, 4]);
+        // The history names this fault before the ring changes. That change must not fall into
+        // the next fault.
+        wait_metric(cluster, 1, "corosync_ring_member{node=\"2\"} 0");
+    });
     give_address_back(&trial.cluster, 2, &[1, 3, 4]);
     trial.wait_whole(NODES);
 }
@@ -229,7 +234,7 @@ fn machines(trial: &mut Trial) {
     };
     trial.play(&pause, |cluster| {
         cluster.node_mut(3).pause();
-        wait_metric(cluster, 1, "corosync_ring_members 3");
+        wait_metric(cluster, 1, "corosync_ring_member{node=\"3\"} 0");
         cluster.node_mut(3).resume();
     });
     trial.wait_whole(NODES);
