@@ -29,7 +29,7 @@ use self::{
     pages::{Pages, Section},
     provenance::Provenance,
 };
-use crate::matrix::{self, Matrix};
+use crate::matrix;
 
 #[derive(Args, Debug)]
 pub(crate) struct FigureOptions {
@@ -40,7 +40,7 @@ pub(crate) struct FigureOptions {
     #[arg(long, value_delimiter = ',', value_enum)]
     only: Vec<FigurePart>,
     /// Measurements of each point of the matrix; the median counts.
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..))]
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
     rounds: u8,
     /// Approximate duration of one measurement of a rate.
     #[arg(long, default_value_t = matrix::SECONDS)]
@@ -144,7 +144,7 @@ impl FigurePart {
         };
         let duration = Duration::from_secs_f64(seconds);
         match self {
-            Self::Matrix => networks::matrix(&Matrix::whole(rounds, seconds)),
+            Self::Matrix => networks::matrix(rounds, seconds),
             Self::Membership => outages::membership(trials),
             Self::Resources => traffic::resources(trials, duration),
         }

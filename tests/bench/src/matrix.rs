@@ -5,7 +5,7 @@
 //! so that other load on the machine affects them alike.
 
 pub(crate) mod point;
-pub(crate) mod targets;
+mod targets;
 mod testbed;
 
 use std::{
@@ -84,11 +84,12 @@ pub(crate) fn run(options: &Matrix) -> bool {
 }
 
 impl Matrix {
-    /// All points, beside corosync.
-    pub(crate) fn whole(rounds: u8, seconds: f64) -> Self {
+    /// The points of these lines, beside corosync.
+    pub(crate) fn of(lines: &[&str], rounds: u8, seconds: f64) -> Self {
+        let parse = |line: &&str| line.parse().expect("a test parses the lines");
         Self {
             only: Vec::new(),
-            points: Vec::new(),
+            points: lines.iter().map(parse).collect(),
             no_corosync: false,
             against: Vec::new(),
             rounds,
@@ -326,7 +327,7 @@ mod tests {
 
     #[test]
     fn the_matrix_has_each_point_once_and_needs_one_cluster_for_each_topology() {
-        let points = Matrix::whole(1, SECONDS).chosen();
+        let points = Matrix::of(&MATRIX, 1, SECONDS).chosen();
         for (index, point) in points.iter().enumerate().skip(1) {
             let earlier = &points[..index];
             assert!(!earlier.contains(point), "{point}");

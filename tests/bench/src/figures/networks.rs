@@ -2,18 +2,15 @@
 
 use super::{chart::BarChart, pages::Section};
 use crate::{
-    matrix::{
-        Matrix, Outcome, Row,
-        targets::{Target, targets},
-    },
+    matrix::{Matrix, Outcome, Row, point::Sending},
     units::{ratio, readable, time},
 };
 
 /// # Panics
 /// If a point could not be measured.
-pub(super) fn matrix(matrix: &Matrix) -> Section {
-    let rows = matrix.measure();
-    assert_eq!(rows.len(), matrix.chosen().len(), "some points have failed");
+pub(super) fn matrix(rounds: u8, seconds: f64) -> Section {
+    let rows = Matrix::of(&POINTS, rounds, seconds).measure();
+    assert_eq!(rows.len(), POINTS.len(), "some points have failed");
     let pair = |name: &str, figure: fn(&Outcome) -> f64| {
         let row = rows
             .iter()
@@ -52,17 +49,11 @@ pub(super) fn matrix(matrix: &Matrix) -> Section {
             time(times[1]),
         ],
     ];
-    let targets: String = targets(&rows)
-        .iter()
-        .map(|target| format!("{target}\n"))
-        .collect();
     let (paced, full): (Vec<Row>, Vec<Row>) = rows
         .iter()
-        .filter(|row| LISTED.contains(&row.point.to_string().as_str()))
-        .partition(|row| row.is_paced());
+        .partition(|row| matches!(row.point.rate, Sending::PerSecond(_)));
     let markdown = format!(
-        "{}\n{targets}\n![{}](performance/latency.svg)\n\n{}\n![{}](performance/throughput.svg)\n\n{}",
-        Target::HEADING,
+        "![{}](performance/latency.svg)\n\n{}\n![{}](performance/throughput.svg)\n\n{}",
         latency.title,
         latencies(&paced),
         throughput.title,
@@ -131,7 +122,7 @@ fn throughputs(rows: &[Row]) -> String {
 fn both(row: &Row) -> [Outcome; 2] {
     [
         row.ours,
-        row.corosync.expect("the whole matrix includes corosync"),
+        row.corosync.expect("the figures include corosync"),
     ]
 }
 
@@ -139,15 +130,20 @@ fn rate(per_second: f64) -> String {
     format!("{} msg/s", readable(per_second))
 }
 
-/// The points that have a row in the tables. The targets cover all points.
-const LISTED: [&str; 12] = [
+/// The published points. The paced ones come first, so that no earlier load affects them.
+const POINTS: [&str; 17] = [
     "rate=50",
     "senders=all rate=50",
     "rtt=2 rate=50",
     "rtt=20 rate=50",
     "nodes=8 rtt=20 rate=1000",
     "rtt=2 loss=1 rate=200",
+    "rate=wait",
+    "rtt=20 rate=wait",
     "rate=max",
+    "senders=all rate=max",
+    "size=1024 rate=max",
+    "size=8192 rate=max",
     "size=65536 rate=max",
     "rtt=20 size=1024 rate=max",
     "nodes=8 size=1024 rate=max",
@@ -173,16 +169,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_matrix_has_the_points_of_the_charts_and_tables() {
-        let names: Vec<_> = Matrix::whole(1, 1.0)
+    fn the_matrix_has_the_points_of_the_charts() {
+        let names: Vec<_> = Matrix::of(&POINTS, 1, 1.0)
             .chosen()
             .iter()
             .map(ToString::to_string)
             .collect();
         for (_, name) in SIZES.iter().chain(&ROUND_TRIPS) {
-            assert!(names.iter().any(|known| known == name), "{name}");
-        }
-        for name in LISTED {
             assert!(names.iter().any(|known| known == name), "{name}");
         }
     }
