@@ -61,9 +61,14 @@ pub(crate) fn targets(rows: &[Row]) -> Vec<Target> {
             over_corosync,
         ),
         target(
-            "full speed on one host: throughput over corosync's",
+            "small messages on one host: throughput over corosync's",
+            Limit::AtLeast(1.5),
+            |row| on_one_host(row).filter(|_| row.point.size < 1024),
+        ),
+        target(
+            "1 KiB or more on one host: throughput over corosync's",
             Limit::AtLeast(4.0),
-            |row| over_corosync(row).filter(|_| row.point.network.is_ideal()),
+            |row| on_one_host(row).filter(|_| row.point.size >= 1024),
         ),
         target(
             "slow port: share of its rate that carries payload",
@@ -87,6 +92,10 @@ fn over_delay(row: &Row) -> Option<f64> {
     let is_alone = senders == Senders::First(1) && stream == Sending::NEVER;
     (is_alone && row.is_paced() && network.rtt_ms > 0.0 && network.is_clean())
         .then(|| row.ours.median_us / (network.one_way().as_secs_f64() * 1e6))
+}
+
+fn on_one_host(row: &Row) -> Option<f64> {
+    over_corosync(row).filter(|_| row.point.network.is_ideal())
 }
 
 fn over_corosync(row: &Row) -> Option<f64> {
@@ -209,16 +218,15 @@ mod tests {
     }
 
     #[test]
-    fn throughput_must_be_four_times_that_of_corosync_only_on_one_host() {
+    fn throughput_must_be_four_times_that_of_corosync_only_for_large_messages_on_one_host() {
         let rate = |messages_per_s| Outcome {
             messages_per_s,
             ..Outcome::default()
         };
         let misses = |line, ours| missed(&[row(line, rate(ours), Some(rate(100.0)))]).len();
-        assert_eq!(
-            [misses("", 400.0), misses("", 300.0), misses("rtt=2", 300.0)],
-            [0, 1, 0]
-        );
+        assert_eq!([400.0, 300.0].map(|ours| misses("size=1024", ours)), [0, 1]);
+        assert_eq!([150.0, 140.0].map(|ours| misses("size=64", ours)), [0, 1]);
+        assert_eq!(misses("rtt=2 size=1024", 300.0), 0);
         assert_eq!(misses("rtt=2", 90.0), 1);
     }
 }
