@@ -10,6 +10,7 @@ mod networks;
 mod outages;
 mod pages;
 mod provenance;
+mod sizes;
 mod traffic;
 
 use std::{
@@ -24,7 +25,6 @@ use clap::{Args, ValueEnum};
 use lab::sandbox;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::chart::{SizePoint, size_chart};
 use self::{
     pages::{Pages, Section},
     provenance::Provenance,
@@ -59,6 +59,7 @@ enum FigurePart {
     Matrix,
     Membership,
     Resources,
+    Sizes,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -147,6 +148,7 @@ impl FigurePart {
             Self::Matrix => networks::matrix(rounds, seconds),
             Self::Membership => outages::membership(trials),
             Self::Resources => traffic::resources(trials, duration),
+            Self::Sizes => sizes::steps(options.quick),
         }
     }
 
@@ -159,6 +161,7 @@ impl FigurePart {
             Self::Matrix => "Latency and throughput",
             Self::Membership => "Membership change after a failure",
             Self::Resources => "CPU and memory",
+            Self::Sizes => "Cluster size",
         }
     }
 }

@@ -5,7 +5,7 @@
 
 use std::{
     collections::BTreeMap,
-    fs::{self, File},
+    fs::File,
     path::{Path, PathBuf},
     thread,
     time::{Duration, Instant},
@@ -15,9 +15,7 @@ use lab::{
     Cluster, Flavour, NodeNumber, Program, Spec, Watch, Watched, compile_file, now_ns, sandbox,
 };
 
-use crate::figures::{SizePoint, size_chart};
-
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub(crate) struct Scale {
     /// The sizes.
     #[arg(long, value_delimiter = ',', default_value = "3,16,32,48,64")]
@@ -40,22 +38,19 @@ pub(crate) struct Scale {
     #[arg(long, default_value_t = 0)]
     storms: usize,
     /// How long a step may take.
-    #[arg(long, default_value_t = 120)]
+    #[arg(long, default_value_t = STEP_SECONDS)]
     seconds: u64,
     /// Run these commands of corosyncctl, while a client on each node exchanges its state after each
     /// change, as pmxcfs does.
     #[arg(long, value_delimiter = ',', num_args = 0.., default_missing_value = "status,doctor,lock x -- true,reload,key rotate,restart --rolling")]
     commands: Vec<String>,
-    /// Draw the times into this SVG file.
-    #[arg(long)]
-    chart: Option<PathBuf>,
     /// A shell command to run on node 1 at the end.
     #[arg(long)]
     then: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
-enum Setup {
+pub(crate) enum Setup {
     /// This daemon with a corosync.toml.
     Toml,
     /// This daemon with a corosync.conf.
@@ -63,6 +58,17 @@ enum Setup {
     /// Debian's corosync with the same corosync.conf.
     Corosync,
 }
+
+/// What one step has cost.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Cost {
+    pub(crate) seconds: f64,
+    /// What each node has sent to each other node, on average.
+    pub(crate) packets_per_pair: f64,
+}
+
+/// How long a step may take by default.
+const STEP_SECONDS: u64 = 120;
 
 /// An idle node sends fewer packets than these in a second.
 const CALM_PACKETS: u64 = 30;
@@ -77,7 +83,8 @@ struct Testbed {
     /// `None` unless clients exchange their state.
     client: Option<PathBuf>,
     clients: BTreeMap<NodeNumber, Program>,
-    points: Vec<SizePoint>,
+    /// By the name of the step.
+    costs: BTreeMap<String, Cost>,
     limit: Duration,
 }
 
@@ -87,13 +94,11 @@ pub(crate) fn run(options: &Scale) -> bool {
         "| set-up | nodes | step | seconds | packets per pair | healthy nodes harmed |\n|---|--:|---|--:|--:|--:|"
     );
     let mut is_met = true;
-    let mut points = Vec::new();
     for &nodes in &options.nodes {
         for &setup in &options.setups {
             for _ in 0..options.starts.unwrap_or(1) {
                 let mut testbed = Testbed::new(setup, nodes, options);
                 is_met &= testbed.play(options) == Some(0) || setup == Setup::Corosync;
-                points.append(&mut testbed.points);
                 if let Some(script) = &options.then {
                     let mut shell = testbed.cluster.command(1, "sh");
                     shell
@@ -103,15 +108,30 @@ pub(crate) fn run(options: &Scale) -> bool {
                         .current_dir(testbed.cluster.node(1).directory());
                     is_met &= shell.status().is_ok_and(|status| status.success());
                 }
-                // All at once, or the others would form a ring after each of them.
-                (1..=nodes).for_each(|node| testbed.signal(node, rustix::process::Signal::KILL));
+                testbed.kill_all();
             }
         }
     }
-    if let Some(file) = &options.chart {
-        fs::write(file, size_chart(&points)).expect("write the chart");
-    }
     is_met
+}
+
+/// The costs of the usual steps in one cluster, by their names. A step that has not ended is missing.
+///
+/// # Panics
+/// If this daemon does not complete each step without harm to healthy nodes.
+pub(crate) fn measure(setup: Setup, nodes: NodeNumber) -> BTreeMap<String, Cost> {
+    let options = Scale {
+        seconds: STEP_SECONDS,
+        ..Scale::default()
+    };
+    let mut testbed = Testbed::new(setup, nodes, &options);
+    let harmed = testbed.play(&options);
+    testbed.kill_all();
+    assert!(
+        harmed == Some(0) || setup == Setup::Corosync,
+        "a step with {nodes} nodes has failed"
+    );
+    testbed.costs
 }
 
 impl Testbed {
@@ -144,7 +164,7 @@ impl Testbed {
             setup,
             client: None,
             clients: BTreeMap::new(),
-            points: Vec::new(),
+            costs: BTreeMap::new(),
             limit: Duration::from_secs(options.seconds),
         }
     }
@@ -237,11 +257,14 @@ impl Testbed {
             }
             thread::sleep(Duration::from_millis(50));
         };
+        let cost = Cost {
+            seconds: started.elapsed().as_secs_f64(),
+            packets_per_pair: self.per_pair_since(sent),
+        };
+        self.costs.insert(command.to_owned(), cost);
         println!(
             "| {:?} | {nodes} | {command}: {status} | {:.2} | {:.1} | |",
-            self.setup,
-            started.elapsed().as_secs_f64(),
-            self.per_pair_since(sent)
+            self.setup, cost.seconds, cost.packets_per_pair
         );
         // `doctor` reports that this host is overloaded.
         (status.success() || command == "doctor").then_some(())
@@ -260,9 +283,13 @@ impl Testbed {
         }
     }
 
-    fn signal(&mut self, node: NodeNumber, signal: rustix::process::Signal) {
-        if self.cluster.node_mut(node).runs() {
-            self.cluster.node_mut(node).daemon().signal(signal);
+    /// All at once, or the others would form a ring after each of them.
+    fn kill_all(&mut self) {
+        for number in 1..=self.cluster.spec().nodes {
+            let node = self.cluster.node_mut(number);
+            if node.runs() {
+                node.daemon().signal(rustix::process::Signal::KILL);
+            }
         }
     }
 
@@ -325,12 +352,13 @@ impl Testbed {
             .filter(|node| self.watches[node].history().iter().any(is_harm))
             .count();
         let seconds = ended.map(|at| at.saturating_sub(started) as f64 / 1e9);
-        self.points.extend(seconds.map(|seconds| SizePoint {
-            step: name,
-            setup: self.setup as usize,
-            nodes,
-            seconds,
-        }));
+        if let Some(seconds) = seconds {
+            let cost = Cost {
+                seconds,
+                packets_per_pair: packets,
+            };
+            self.costs.insert(name.to_owned(), cost);
+        }
         let seconds = seconds.map_or("no ring".to_owned(), |seconds| format!("{seconds:.2}"));
         println!(
             "| {:?} | {nodes} | {name} | {seconds} | {packets:.1} | {harmed} |",
