@@ -129,7 +129,8 @@ pub enum Routing {
     /// Over all connected links, because an earlier copy was probably lost. If there is one
     /// recipient, the links to it are compared.
     Retransmitted,
-    /// To the next member of the ring, which forwards it. Only for frames to all.
+    /// To the next member of the ring, which forwards it. Only for frames to all. If that member is
+    /// not up, the frame goes to all peers directly.
     Relayed,
 }
 
@@ -348,6 +349,7 @@ impl Links {
         }
         // Another incarnation uses our node id: a second machine, or a replay of our last run.
         if node == self.local.me.node {
+            // A frame of the ring needs that incarnation's sender keys, which this node never gets.
             if class == Class::Frame {
                 return Err(DatagramError::Unproven { node });
             }
@@ -379,6 +381,7 @@ impl Links {
             .map_err(|error| link.err().unwrap_or(error))?;
         // The peer's hellos keep arriving, but no session comes about, as on a one-way path.
         // Without this event, the history could not tell such a peer from one that is off.
+        // A peer that is up works over another link, and a refused one is reported for its version.
         if let Some(cause) = link
             .ok()
             .and_then(|link| peer.links[link].diagnose_unconnected(local))
@@ -395,6 +398,7 @@ impl Links {
         if !was_up && peer.is_up() {
             self.hurry_hellos();
         }
+        // The frame may have shown that the peer already uses a proposed cluster key.
         self.adopt_key();
         self.schedule_peer(index);
         result.map(|()| None)
@@ -423,6 +427,8 @@ impl Links {
                 source_address: source.address,
             });
         };
+        // No node relays link frames: they test one direct path. They are also sealed with the
+        // cluster key, and the code below opens only with sender keys.
         if sealed.header.class != Class::Frame {
             return Err(DatagramError::Unproven { node });
         }
@@ -615,6 +621,7 @@ impl Links {
                 }
             }
         }
+        // Each of these can bring a deadline forward. An ordinary visit of the token does not.
         if differs || is_overdue || tests_sizes {
             self.schedule();
         }
@@ -633,6 +640,8 @@ impl Links {
     /// cases are counted in [`stats`](Self::stats).
     pub fn handle_unreachable(&mut self, now: Instant, address: LinkAddress, quoted: &[u8]) {
         let is_genuine = self.local.keyring.has_sealed(quoted) && !self.local.is_stopped;
+        // The status shows the closed port even for a link that is not connected. Only a connected
+        // one passes it to the session, as the cause of a later timeout.
         let links = self.peers.iter_mut().flat_map(|peer| &mut peer.links);
         links
             .filter(|link| is_genuine && link.is_at(address))
@@ -697,6 +706,7 @@ impl Links {
             self.replace_sender_keys(now);
         }
         self.local.policy = Policy::new(settings);
+        // The last pause and the lag are measurements, so they outlive the settings.
         let Timeouts { resumed, lag, .. } = self.local.timeouts;
         self.local.timeouts = Timeouts::new(settings, resumed);
         self.local.timeouts.lag.on_delay(now, lag.delay());
@@ -798,6 +808,7 @@ impl Links {
 
     /// Whether the last [crash notice](Self::crash_notice) must be replaced, because peers,
     /// addresses or the cluster key have changed. At first there is none.
+    /// A clone or a refused duplicate needs none, because its links are dead.
     pub fn wants_crash_notice(&self) -> bool {
         self.notice_key != Some(self.cluster_key()) && !self.local.is_stopped
     }

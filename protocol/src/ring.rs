@@ -293,6 +293,7 @@ impl Ring {
     /// ignores a token of that ring that still waits in the socket.
     pub fn handle_pause(&mut self, now: Instant) {
         self.common.now = now;
+        // In a ring of one, no other member can have continued without this node.
         let with_others = self.common.installed.members.len() > 1;
         let step = match &self.state {
             State::Operational(_) if !with_others => Step::Stay,
@@ -544,7 +545,8 @@ impl Ring {
         }
     }
 
-    /// Delays that merge by a few join intervals. Repeated calls delay it by about 3 s at most.
+    /// Delays the [rejoin](Self::is_about_to_rejoin) by a few join intervals. Repeated calls delay
+    /// it by about 3 s at most.
     pub fn postpone_rejoin(&mut self, now: Instant) {
         self.common.now = now;
         if self.is_about_to_rejoin(now)
@@ -623,6 +625,7 @@ impl Ring {
                 // New frames while the token is overdue show that it is queued behind them on a
                 // slow path, and not lost. Without this, the ring would evict a node over its own
                 // traffic.
+                // Duplicates and frames of other rings show no progress of that queue.
                 if let Some(drain) = &mut self.roll_call.drain
                     && head.ring == installed.ring
                     && installed.queue.wants(head.seq)
@@ -652,6 +655,7 @@ impl Ring {
             Frame::Part(part) => {
                 if let Some(whole) = self.parts.take(from, &part) {
                     match Frame::decode(&whole)? {
+                        // No sender splits a fragment again. Dropping it bounds the recursion.
                         Frame::Part(_) => {}
                         frame => return self.dispatch(from, frame),
                     }
@@ -723,6 +727,7 @@ impl Ring {
         let is_idle = matches!(self.state, State::Operational(_))
             && self.common.installed.stable >= self.common.installed.high_seen
             && !self.common.packer.has_sendable();
+        // With `waits`, a newer token than ours is already here, so ours is not lost.
         if !is_idle
             && !waits
             && let Some(retransmitter) = self.state.regular_token()
@@ -737,6 +742,7 @@ impl Ring {
             return;
         };
         let common = &mut self.common;
+        // Check again, because later frames of the batch may have changed the state.
         let is_new = self.state.regular_token().is_some_and(|retransmitter| {
             retransmitter.ring() == token.ring && retransmitter.accept(common, token.token_seq)
         });

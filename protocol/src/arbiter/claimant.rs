@@ -85,6 +85,8 @@ impl Claimant {
         let is_later = self
             .latest
             .is_none_or(|latest| latest.sent_at < answer.sent_at);
+        // No claim has had a time after `sent_at`, and a grant that counts from it could last too
+        // long.
         if answer.to != self.this || answer.sent_at > self.sent_at || !is_later {
             return false;
         }

@@ -63,6 +63,7 @@ impl Grants {
         // from the time of its claim, so the first copy has given it all that it relies on.
         let known = self.granted.get(&claim.from);
         let is_copy = known.is_some_and(|entry| entry.sent_at == claim.sent_at);
+        // A refusal is not recorded: the claimant may still rely on its earlier grant.
         if !is_copy && matches!(ruling, Ruling::Granted | Ruling::Renewed | Ruling::Released) {
             let entry = Entry {
                 sent_at: claim.sent_at,
@@ -100,6 +101,7 @@ impl Grants {
         let is_rival = |(holder, entry): (&Member, &Entry)| {
             *holder != claim.from && !entry.side.is_empty() && entry.side.is_disjoint(&claim.side)
         };
+        // A full table refuses only new claimants. A known one replaces its own entry.
         if self.granted.len() >= CLAIMANTS_MAX && !self.granted.contains_key(&claim.from) {
             Ruling::Taken
         } else if claim.side.is_empty() {

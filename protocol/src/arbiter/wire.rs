@@ -72,11 +72,12 @@ pub enum Ruling {
     /// The same, if the grant that the claim renews is still valid. The arbiter has just started,
     /// and cannot check that.
     Renewed = 17,
-    /// Another side has the vote.
+    /// Another side has the vote, or the arbiter has no room for another claimant.
     Taken = 18,
     /// The arbiter has just started, and waits until the grants from before have expired.
     Starting = 19,
-    /// The cookie is too old. Nothing was decided.
+    /// The cookie is missing, too old, or from before a restart or rollback of the arbiter. Nothing
+    /// was decided.
     Stale = 20,
     /// The claim was for no nodes. The claimant has no grant any more.
     Released = 21,
@@ -156,6 +157,7 @@ impl ArbiterKey {
         ArbiterKeyId::of(datagram).filter(|id| *id == self.id)?;
         let (text, tag) = datagram.split_last_chunk::<TAG_BYTES>()?;
         self.mac(text).verify_truncated_left(tag).ok()?;
+        // `ArbiterKeyId::of` has checked the length, and read the 9 bytes of version and key id.
         let (mut head, side) = text[9..].split_at(HEAD_BYTES - 9);
         let head = Head {
             kind: head.get_u8(),

@@ -75,6 +75,7 @@ impl SealBuffer {
     /// ones, which are then wiped.
     pub fn retire(&mut self, former: SenderKeys) {
         if !self.drafts.is_empty() {
+            // After a second replacement in one batch, the first keys stay: peers have those.
             self.retired.get_or_insert(RetiredKeys {
                 keys: former,
                 drafts: self.drafts.len(),

@@ -25,6 +25,7 @@ pub enum ReplayError {
     },
     /// The number is below the window, where no record exists.
     #[error("packet {number} is too old: the highest is {highest}")]
+    /// No record exists: the number is below the window, or from before the session was proven.
     TooOld {
         /// The packet number.
         number: u64,

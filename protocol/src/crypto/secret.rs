@@ -163,12 +163,14 @@ impl ClusterSecret {
 
     /// Two blocks of SHA-256 and a key schedule. That is cheap enough to do for each link frame,
     /// and to keep nothing.
+    /// `None` in a cleartext cluster, whose tags are all zero.
     fn link_cipher(&self, header: &Header) -> Option<AesGcmCipher> {
         (self.suite != Suite::Cleartext).then(|| {
             let key = (self.keys.link.clone())
                 .chain_update(header.sender.get().to_be_bytes())
                 .chain_update(header.session.0.to_be_bytes())
                 .chain_update((header.number >> GENERATION_SHIFT).to_be_bytes());
+            // The IV, the last 12 bytes, stays zero. Packet number and salt make the nonce unique.
             let mut material = [0; 44];
             material[..32].copy_from_slice(&key.finalize().into_bytes());
             AesGcmCipher::new(&material)

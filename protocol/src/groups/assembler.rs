@@ -32,8 +32,8 @@ pub struct Assembler {
 /// A complete message.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Assembled {
-    /// The whole message, or its first piece. A piece has at least 256 bytes, so a service's header
-    /// is never split.
+    /// The whole message, or its first piece. That piece has at least 256 bytes, so a service's
+    /// header is never split.
     pub first: Bytes,
     /// The other pieces. Only messages of 64 KiB or more have any. The frames that they keep alive
     /// total at most twice the message's length.
@@ -87,7 +87,9 @@ impl Assembler {
         let offset = fragment.offset as usize;
         let total = fragment.total as usize;
         let key = (sender, fragment.lane());
+        // An oversized message gets no buffer, so all its fragments are dropped below.
         if offset == 0 && total <= self.message_bytes_max {
+            // A shorter first piece could split a service's header: see `Assembled::first`.
             let body = if total >= LONG_BYTES && bytes.len() >= PIECE_BYTES_MIN {
                 Body::Pieces {
                     pieces: Vec::new(),

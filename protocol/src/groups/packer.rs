@@ -26,8 +26,8 @@ use crate::{
     wire::{Entry, FRAGMENT_HEAD_BYTES, Fragment, Lane, WHOLE_HEAD_BYTES},
 };
 
-/// The minimum size of a first fragment in bytes. If less room is left, the message starts in the
-/// next frame.
+/// The minimum size in bytes of each fragment but the last. If less room is left, the fragment goes
+/// into the next frame.
 pub(super) const PIECE_BYTES_MIN: usize = 256;
 
 /// Which messages the next visit of the token sequences first.
@@ -65,7 +65,7 @@ pub struct Packer {
     clients: FairQueue,
     /// Whether all but sync messages are held back by the sync barrier.
     held: bool,
-    /// Counter of split messages.
+    /// Numbers the split messages, so that a receiver does not join fragments of different ones.
     splits: u32,
     queue_bytes_max: usize,
     message_bytes_max: usize,
@@ -162,7 +162,7 @@ impl Packer {
     ///
     /// # Errors
     /// [`QueueFull`] if the message does not fit; then it is not queued. Sync and control messages
-    /// are always accepted: the sync barrier and the senders of control messages limit them.
+    /// fail only above `message_bytes_max`: the sync barrier and their senders limit their number.
     pub fn push(
         &mut self,
         class: Class,

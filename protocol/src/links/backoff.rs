@@ -20,7 +20,7 @@ impl Backoff {
     const FORGIVEN_WAITS: u32 = 4;
     const FORGIVEN_MIN: Duration = Duration::from_secs(60);
 
-    /// Records whether the link works.
+    /// Records whether the link works. An outage is one failure, however often it is recorded.
     pub(super) fn record(&mut self, now: Instant, works: bool) {
         if works {
             self.works_since.get_or_insert(now);

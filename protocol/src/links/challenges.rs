@@ -65,7 +65,8 @@ impl Challenges {
         self.next
     }
 
-    /// Whether another clone has issued this challenge. This is unknown for very old challenges.
+    /// Whether another clone has issued this challenge. One from before all in `issued` may be a
+    /// forgotten one of this node, so it does not count.
     pub(super) fn is_foreign(&self, challenge: Challenge) -> bool {
         self.issued
             .front()

@@ -126,7 +126,7 @@ impl Endpoint {
     }
 
     /// Stops this node if an authentic frame echoes a challenge that a clone of this incarnation
-    /// has issued.
+    /// has issued. Without a key it never does, because any machine could forge the echo.
     pub(super) fn detect_clone(&mut self, frame: &LinkFrame) {
         let is_foreign =
             |echo: Echo| echo.session == self.me.boot && self.challenges.is_foreign(echo.challenge);
@@ -198,6 +198,7 @@ impl Endpoint {
         hellos: &mut Hellos,
     ) -> usize {
         let range = hellos.entry(bytes).or_insert_with(|| {
+            // A hello is either not padded, or padded to the base size.
             let challenge = self.challenges.issue(self.now, bytes > LinkFrame::BYTES);
             let hello = self.frame(Kind::Hello, challenge).encode_padded(bytes);
             self.batch.buffer().lay_out(Class::Link, None, &hello)

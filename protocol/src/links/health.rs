@@ -59,7 +59,7 @@ struct MissedPing {
     challenge: Challenge,
     /// For how long another link to the peer has worked since.
     outlived: Duration,
-    /// It has worked at the last heartbeat, as far as is known.
+    /// That other link worked at the last heartbeat, or there has been none since the ping.
     is_counting: bool,
 }
 
@@ -142,12 +142,14 @@ impl Health {
     /// answers. `is_in_ring`: the ring continues. The peer may then be back although nothing has
     /// come over this link yet.
     pub(super) fn forgive(&mut self, now: Instant, limits: &Timeouts, is_in_ring: bool) {
+        // The silence timeout ends no earlier than `grace` from now.
         if is_in_ring {
             self.waits.sign = self
                 .waits
                 .sign
                 .map(|since| since.max(now + limits.grace - limits.silence));
         }
+        // If the ring has ended, only a peer that was heard within the timeout counts as back.
         if is_in_ring || now.since(self.heard) < limits.silence {
             self.waits.echo = self.waits.echo.map(|since| since.max(now));
             self.waits.base = self.waits.base.map(|since| since.max(now));
@@ -247,6 +249,7 @@ impl Health {
     /// The deadline of the round of a [`Stall`] in which the peer has last answered. Only an echo
     /// counts: other datagrams may have waited in the socket while this node was paused.
     fn shared_expiry(&self, limits: &Timeouts) -> Option<Expiry> {
+        // A peer that has answered all pings has no deadline, even while the ring stalls.
         let (Some(stall), Some(_)) = (limits.stall, self.waits.echo) else {
             return None;
         };

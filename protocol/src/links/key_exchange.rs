@@ -91,6 +91,8 @@ impl KeyExchange {
         if local.rotation.predecessor() != Some(peer.node) {
             self.due += local.timeouts.pacing.backlog() + local.timeouts.lag.extra_time();
         }
+        // A pending request is repeated, unless the peer now uses another cluster key: it could not
+        // read that request any more.
         let cluster_key = local.keyring.for_peer(peer.node).fingerprint();
         if self
             .request

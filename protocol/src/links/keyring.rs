@@ -53,6 +53,7 @@ pub(super) struct Keyring {
     /// When the sealer switches to its next sender key.
     advances_at: Instant,
     entropy: Entropy,
+    /// Goes into each drawn key, so that keys differ even with a simulation's constant entropy.
     draws: u64,
 }
 
@@ -246,6 +247,8 @@ impl Keyring {
     /// Drops a next key that was never applied, and switches to the next sender key when it is
     /// time.
     pub(super) fn expire(&mut self, now: Instant, has_session: impl Fn(NodeId) -> bool) {
+        // A proposed key never expires, because an absent node may have applied it. A key from the
+        // file stays while its reload may be running, or a peer's session depends on it.
         let is_over = |next: &mut NextKey| {
             next.origin == Origin::File
                 && now.since(next.since) >= NEXT_KEY_TIME

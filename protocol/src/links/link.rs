@@ -222,11 +222,13 @@ impl Link {
         if self.estimator.loses_many() {
             limit *= LOSSY_FACTOR;
         }
+        // However short the limit is, an answer needs a round trip, behind the ring's own frames.
         let delay = health.answer_timeout() + local.rotation.queue_delay();
         // This runs only at heartbeats. Add half an interval, so that the link goes down at the
         // heartbeat nearest to the limit, and not always after it.
         let interval = self.prober.interval();
         let outlived = health.on_outlived(interval, witness);
+        // `min` adds nothing while `outlived` is zero, so a long interval alone fails no link.
         outlived + interval.min(outlived) / 2 >= limit.max(delay)
     }
 
@@ -275,8 +277,8 @@ impl Link {
         }
     }
 
-    /// Sends a heartbeat. Every fifth one is as large as the path carries. While answers of the
-    /// base size are missing, a second ping of that size is sent each time.
+    /// Sends a heartbeat. At most every fifth one is *wide*: as large as the path carries. While
+    /// pings of the base size are being lost, each heartbeat also sends one of that size.
     pub(super) fn send_heartbeat(&mut self, local: &mut Endpoint, remote: Remote, pace: Pace) {
         let Some(health) = &self.health else { return };
         // On a link that loses many packets, silence is often chance, and more pings end it sooner.
@@ -362,6 +364,7 @@ impl Link {
     /// Sends a ping in a frame of `bytes` bytes, if the peer has a session.
     pub(super) fn ping(&mut self, local: &mut Endpoint, remote: Remote, bytes: usize) {
         let Some(session) = remote.boot else { return };
+        // A link that is not connected has no challenge of the peer to echo, and sends zero.
         let challenge = self
             .health
             .as_ref()
@@ -394,6 +397,8 @@ impl Link {
         if bytes <= base {
             frame.tally = self.estimator.number();
         }
+        // Only a ping is answered, and only one that every path carries can be the control of an
+        // MTU probe: see `path.rs`.
         if is_ping && bytes <= base {
             self.path.on_small_sent(challenge);
         }
@@ -437,6 +442,7 @@ impl Link {
             // The peer has echoed none of our challenges, so it receives nothing.
             0 => Some(DownCause::OneWay),
             SMALL_ECHOES_MIN.. => Some(DownCause::BaseSizeLost),
+            // So few small echoes may be chance on a lossy path.
             _ => None,
         }
     }
@@ -451,6 +457,7 @@ impl Link {
         // Restart the wait of `diagnose_unconnected`. Otherwise a last ping that arrives after the peer's crash
         // notice would be reported as a one-way path.
         self.unanswered_since = local.now;
+        // Heartbeats were slowed and path MTU discovery was suspended. Both may be due now.
         if self.prober.end_silence() {
             local.due = local.due.min(local.now);
         }
@@ -462,6 +469,7 @@ impl Link {
             return;
         };
         health.on_frame(frame.challenge, proof);
+        // Only a pong answers one particular ping at once. Other frames repeat an earlier echo.
         if let Kind::Pong(_) = frame.kind
             && let Some(echoed) = proof.echoed()
         {

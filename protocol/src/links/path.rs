@@ -125,8 +125,8 @@ impl PathMtu {
 
     /// Starts a test of the size in use, and every ten seconds one of a larger size.
     ///
-    /// Returns `false` if no ping of the size in use is needed from here: a search is already
-    /// running, or the base size is in use.
+    /// Returns whether it has started the former. It has not if probes are pending, or if the base
+    /// size is in use, which the caller tests itself.
     pub(super) fn check(&mut self, now: Instant) -> bool {
         if !self.asked.is_empty() {
             return false;
@@ -217,6 +217,7 @@ impl PathMtu {
             self.limit = self.mtu;
             self.mtu = self.base;
         }
+        // Only larger sizes fail this early. The size in use has the higher threshold above.
         let lost = self
             .asked
             .iter()
@@ -275,6 +276,8 @@ impl PathMtu {
 
     /// Schedules the next step after an answer or an MTU report.
     fn go_on(&mut self, now: Instant) {
+        // Step at once to send a new size, or to choose the next ones. Otherwise the pings in
+        // flight keep their time for an answer.
         let unsent = self.asked.iter().any(|asked| asked.challenge.is_none());
         if self.is_found() {
             self.due = Instant::NEVER;

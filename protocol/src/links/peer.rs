@@ -67,6 +67,7 @@ impl Peer {
         }
     }
 
+    /// Whether its session is proven. [`LinkEvent::PeerUp`] also waits for its sender keys.
     pub(super) const fn is_up(&self) -> bool {
         self.session.opener.is_some()
     }
@@ -166,6 +167,7 @@ impl Peer {
             let link = &mut self.links[link_index];
             if link.is_connected() {
                 link.send_heartbeat(local, remote, pace);
+                // The heartbeat may have started a test of the size in use, which is due at once.
                 link.probe_path(local, remote);
                 self.evaluate(local, link_index);
                 // A link may have been good, or poor, for long enough now.
@@ -240,6 +242,7 @@ impl Peer {
                 source_address: received.source.address,
             });
         };
+        // A crash notice bypasses the replay window, because it was sealed long ago.
         if received.frame.kind == Kind::Crashed {
             self.session.accept_crash_notice(&received)?;
             self.end_session(local, DownCause::Crashed);
@@ -370,6 +373,7 @@ impl Peer {
         };
         counter.count(1, bytes + OVERHEAD_BYTES);
         local.detect_clone(&frame);
+        // No floor is needed: the session's replay window has already rejected recorded frames.
         let proof = received.proof(local, Challenge(0));
         self.learn_quality(local, link_index, &frame);
         self.on_proof(local, link_index, &frame, proof);
@@ -466,6 +470,7 @@ impl Peer {
             link.hurry(local);
         }
         local.detect_clone(&received.frame);
+        // Only a live sender is refused. A replay has used numbers, too, and perhaps old versions.
         if is_alive {
             self.refuse_clone(local, link_index, &received)?;
             self.session
@@ -557,6 +562,7 @@ impl Peer {
             local.fresh_echo(&received.frame, self.session.floor),
         ) {
             (Kind::Hello | Kind::Ping(_) | Kind::Pong(_), Some(_)) => self.contend(local, received),
+            // It may be a replay, so its sender must echo a challenge first.
             (Kind::Hello | Kind::Ping(_), None) => {
                 received.answer(local, Kind::Probe(received.echo()));
             }
@@ -601,6 +607,8 @@ impl Peer {
         // If all links are silent, the peer itself is, and a comparison would show nothing.
         let may_differ =
             self.connected().count() > 1 && !self.connected().all(|link| link.prober.is_silent());
+        // A link runs one check at a time, so a new one would replace that of a running contest or
+        // comparison.
         if may_differ && !self.is_checking() && self.selection.begin_comparison(local.now, first) {
             self.begin_check(Check::thorough(local.now, first, self.answer_timeout()));
         }

@@ -88,6 +88,7 @@ pub(super) enum Confidence {
 /// The intervals of heartbeats, which depend on the number of links.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pace {
+    /// The configured interval. The table at the top says when the others apply.
     heartbeat: Duration,
     urgent: Duration,
     usual: Duration,
@@ -259,6 +260,7 @@ impl Prober {
         self.watched = now + jitter.around(pace.watched);
         self.suppressed = now + jitter.around(pace.suppressed);
         let [past, left] = silence.map(|time| time / SILENT_SHARE);
+        // Silent: for more than eight heartbeats. Urgent ones must not be slowed down.
         let is_silent = past > pace.heartbeat && self.urgent == 0;
         let slow = past
             .min(left)
@@ -299,6 +301,7 @@ impl Prober {
     /// The peer is reachable, or the network has just come back: the next hellos follow each other
     /// quickly. Peers that come up at the same time can then form a ring in one step.
     pub(super) fn hurry_hellos(&mut self, now: Instant, timeouts: &Timeouts) {
+        // Only hellos that have already slowed down start their backoff again.
         if self.hello_wait >= timeouts.heartbeat {
             self.hello_wait = RETRY;
             self.plan(self.usual.min(now + RETRY + timeouts.pacing.routine()));

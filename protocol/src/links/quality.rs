@@ -105,7 +105,8 @@ struct Evidence(u32);
 const WHOLE: u32 = 1 << 20;
 /// The smoothed share reflects about this many recent frames.
 const SHARE_FRAMES: u32 = 32;
-/// Further losses in a row are not counted, because they are one short interruption.
+/// Further losses in a row are not counted, because they are one short interruption. The arrivals
+/// in one report have the same limit.
 const LOST_MAX: u32 = 4;
 
 /// ln(0.65 / 0.35) in thousandths: added for a lost frame, subtracted for a received one.
@@ -329,6 +330,7 @@ impl QualityEstimator {
             self.to.evidence = Evidence(0);
             self.late = Evidence(0);
         }
+        // The evidence may just have been reset, so the answers and the loss rate must agree.
         let clean = found < Quality::Suspect
             && !self.overdue
             && self.from.lost.max(self.to.lost) < CLEAN_LOST;
@@ -368,6 +370,7 @@ impl QualityEstimator {
             self.to.gaps = 0;
             return None;
         }
+        // Only the start of the warning needs gaps, not its end.
         let is_proven = self.reported_lossy || self.from.gaps.max(self.to.gaps) > LOSSY_GAPS;
         if now.since(*self.lossy.get_or_insert(now)) < WATCHED || !is_proven {
             return None;
@@ -391,7 +394,8 @@ impl QualityEstimator {
         self.reported_lossy
     }
 
-    /// Whether there is evidence against the link.
+    /// Whether there is any evidence against the link, even far below [`Quality::Suspect`]. Its
+    /// heartbeats are not suppressed then, because they supply the measurements.
     pub(super) fn is_suspicious(&self) -> bool {
         let Evidence(evidence) = self.from.evidence.max(self.to.evidence).max(self.late);
         let is_lossy = self.reported_lossy || self.lossy.is_some();

@@ -65,7 +65,7 @@ pub(super) struct Rotation {
     is_saturated: bool,
     /// See [`Timeouts::busy_rotation`](super::health::Timeouts::busy_rotation).
     pub(super) busy_interval: Duration,
-    /// The token is not overdue.
+    /// Heartbeats to the members are suppressed, because the token is not overdue.
     is_suppressed: bool,
     /// The last test of the path MTU to all members because of repeated frames.
     sizes_tested_at: Instant,
@@ -87,8 +87,8 @@ impl Rotation {
         self.ring == Some(ring)
     }
 
-    /// Records the last visit of the token to node `me`. Returns whether heartbeats are no longer
-    /// suppressed.
+    /// Records the last visit of the token to node `me`. Returns whether this call has ended the
+    /// suppression of heartbeats.
     pub(super) fn update(
         &mut self,
         now: Instant,
@@ -120,6 +120,7 @@ impl Rotation {
     /// or because of its size. The next regular test of a link may be seconds away, and meanwhile
     /// the ring would wait for the frame.
     pub(super) fn take_size_test(&mut self, now: Instant, visit: &TokenVisit<'_>) -> bool {
+        // Only for a loss since the last test, and at a limited rate while losses continue.
         let is_due =
             visit.repeated_at > self.sizes_tested_at && now.since(self.sizes_tested_at) >= RECHECK;
         if is_due {

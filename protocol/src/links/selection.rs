@@ -227,7 +227,9 @@ impl Selection {
         self.frame_bytes
     }
 
-    /// Reports the quality of the best link, if it has changed.
+    /// Reports the quality of the best link, if it has changed. It becomes worse than doubtful only
+    /// after all links have been poor for a peer timeout. From then on, that wait does not apply
+    /// until it has recovered.
     pub(super) fn report_quality(&mut self, local: &mut Endpoint, links: &[Link]) {
         // A disconnected link carries no frames, so its quality must not hide that of the others.
         let connected = links.iter().filter(|link| link.is_connected()).count();

@@ -226,6 +226,7 @@ impl Session {
             return true;
         };
         // One contest at a time is enough, because a third incarnation soon tries again.
+        // Keep the contender's newest frame: its number starts the replay window if it wins.
         if last.member == received.member && last.number < received.number {
             *last = received;
         }
@@ -265,12 +266,13 @@ impl Session {
 
     /// The peer's machine has reported "port unreachable".
     pub(super) fn on_port_closed(&mut self, now: Instant) {
+        // Keep the time of the first report, because `is_address_taken` counts from it.
         if !self.is_port_closed() {
             self.unreachable = self.boot().map(|boot| ClosedPort { boot, at: now });
         }
     }
 
-    /// Whether it has done so since the peer last answered.
+    /// Whether "port unreachable" was reported for the proven incarnation since it last answered.
     pub(super) fn is_port_closed(&self) -> bool {
         self.unreachable
             .is_some_and(|port| Some(port.boot) == self.boot())

@@ -180,7 +180,8 @@ impl Common {
         !wait.is_zero()
     }
 
-    /// How long a large cluster waits for further links after one has changed.
+    /// How long a large cluster waits for further links after one has changed. If all peers are up,
+    /// there are none to wait for.
     pub(crate) fn wait_for_links(&self) -> Duration {
         if self.reach.peers().count() >= self.settings.peers {
             return Duration::ZERO;
@@ -242,6 +243,8 @@ impl Common {
         let old = &self.installed.members;
         let new = Vec::from_iter(token.members());
         let has_quorum = |members| self.reach.rows.has_own_quorum(members);
+        // The initial ring has no records, and must not replace those of a real ring. Of several
+        // members from the same ring, the first one writes the table.
         if self.formed && source > token.flaps.source && has_quorum(old) && has_quorum(&new) {
             let missed = self
                 .tried

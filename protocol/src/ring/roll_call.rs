@@ -100,6 +100,8 @@ impl RollCall {
             self.warning.arm(first);
             // After a long absence, the calls go on until the visits renew the lease again.
             let due = match self.stall(common) {
+                // `stall.since + OVERDUE_MIN` is the latest time that this visit can count as: see
+                // `Ring::lease_visits`.
                 Some(stall) => stall.since + OVERDUE_MIN + schedule::first_call(common),
                 None => first,
             };
@@ -137,6 +139,8 @@ impl RollCall {
 
     /// Handles the call of another member, or the answer to this node's call.
     pub(super) fn on_frame(&mut self, common: &mut Common, from: Member, call: wire::RollCall) {
+        // The previous and the next ring may have other members. Only those of the installed one
+        // are called, answered and waited for.
         if !self.is_shared(common, call.ring) || !common.installed.has_member(from) {
             return;
         }

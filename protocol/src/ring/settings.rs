@@ -73,7 +73,8 @@ pub struct RingSettings {
     pub peers: usize,
 }
 
-/// A member has at least this many heartbeats to answer in each round of a stall.
+/// A member has at least this many heartbeats to answer in each round of a
+/// [`Stall`](crate::links::Stall).
 const ROUND_HEARTBEATS: u32 = 10;
 
 impl RingSettings {

@@ -208,6 +208,7 @@ impl CommitToken {
             };
             entries.push(CommitEntry { member, report });
         }
+        // By node, not by member: a ring cannot have two incarnations of one node.
         if !entries.is_sorted_by(|a, b| a.member.node < b.member.node) {
             return Err(FrameError::Unsorted { kind });
         }

@@ -25,10 +25,11 @@ pub struct Join {
     pub serial: u32,
     /// The members considered, and which of them reach each other according to the sender.
     pub reach: ReachTable,
-    /// Members that are excluded: they left, or were replaced by a newer incarnation.
+    /// Members that are excluded: they left, were replaced by a newer incarnation, or have reported
+    /// the sender as failed.
     pub fail: Marks,
-    /// Members from which a join was received since the sender entered Gather, by the sender or by
-    /// another member.
+    /// Members that joins or merge-detects have shown to be alive since the sender entered Gather,
+    /// directly or through another member.
     pub heard: Marks,
     /// The members that the sender wants in the new ring.
     pub chosen: Marks,

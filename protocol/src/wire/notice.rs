@@ -56,11 +56,12 @@ pub struct Nack {
 /// promise, 4 for a queue; then the generation (8 bytes) and `backdated_ms` (4 bytes).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct RollCall {
-    /// The sender's ring.
+    /// The caller's ring. An answer repeats it.
     pub ring: RingId,
     /// When the call was sent: nanoseconds of the caller's clock. An answer repeats it.
     pub called_at: u64,
-    /// The caller's generation: see [`Ring::set_generation`](crate::ring::Ring::set_generation).
+    /// How recent the caller's knowledge of the voters is: see
+    /// [`Ring::set_generation`](crate::ring::Ring::set_generation).
     pub generation: u64,
     /// This is an answer.
     pub is_answer: bool,

@@ -278,6 +278,7 @@ impl ReachTable {
             })
         };
         let rows = (0..rows).map(row).collect::<Result<Vec<_>, FrameError>>()?;
+        // Each owner must be an index into `members`. If they ascend, the last one shows that.
         let ascending = rows.is_sorted_by(|a, b| a.owner < b.owner);
         if !ascending
             || rows

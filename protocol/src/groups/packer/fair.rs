@@ -91,6 +91,7 @@ impl FairQueue {
 
     /// Whether this client may send its large message now. If not, it waits behind the others.
     fn may_split(&mut self, client: u64) -> bool {
+        // This adds no client twice: one that waits in `large` has no turns.
         if self.large.front() != Some(&client) {
             self.large.push_back(client);
         }

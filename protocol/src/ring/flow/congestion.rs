@@ -134,8 +134,8 @@ impl Congestion {
         }
     }
 
-    /// The token has arrived: adapts the window, and counts the token's mark down. An unused window
-    /// is halved after each token hold.
+    /// The token has arrived: adapts the window, and counts the token's mark down. A window of
+    /// which less than half is used is halved once in each `token_hold`, down to its initial size.
     pub(crate) fn on_visit(&mut self, now: Instant, token: &mut Token, conditions: Conditions) {
         // The first member to get a new ring's token supplies the initial estimate.
         if token.shortest.is_zero() {
@@ -179,6 +179,8 @@ impl Congestion {
     /// Enters the latest rotation into the token. Returns the time that a rotation should take.
     fn update_target(&self, token: &mut Token, conditions: Conditions) -> Duration {
         // The path may have become longer. That shows when all windows have shrunk to one frame.
+        // This node has then sent at most one in each of its last two visits, and the ring at most
+        // one for each member. Only such a rotation may raise the estimate.
         let is_unloaded = self.sent.max(self.sent_before)
             <= conditions.frame_bytes.max(FRAME_BYTES_USUAL)
             && token.fcc as usize

@@ -60,7 +60,8 @@ impl Drain {
         self.first = None;
     }
 
-    /// A frame of the ring has arrived for the first time.
+    /// A frame of the ring has arrived for the first time. It is a sign of a queue if the token is
+    /// overdue, and new frames have kept arriving for a while since then.
     pub(crate) fn on_new_frame(&mut self, common: &mut Common) {
         let now = common.now;
         if now >= self.overdue

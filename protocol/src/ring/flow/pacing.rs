@@ -49,7 +49,7 @@ pub(crate) struct Pacer {
     others_sent: bool,
     /// This node has sequenced frames in the current visit, or in the last one.
     has_sent: bool,
-    /// A message was queued since.
+    /// A message was queued since this node last sequenced frames.
     has_queued: bool,
     /// When the last message was queued.
     queued_at: Instant,

@@ -53,10 +53,13 @@ pub(crate) enum Action {
 struct Streak {
     way: Way,
     count: u32,
+    /// When `count` last grew.
     counted_at: Instant,
+    /// The last repair, counted or not.
     repaired_at: Instant,
 }
 
+/// A bypass: the way that all frames from one sender to one receiver need for now.
 #[derive(Debug)]
 struct Kept {
     way: Way,
@@ -84,7 +87,8 @@ impl Progress {
         is_pending: bool,
         is_lossy: bool,
     ) -> (Action, Wait) {
-        // The sender cannot keep this bypass, so the receiver does.
+        // `AllHolders` applies only to retransmissions, so the sender cannot use it for new frames.
+        // Instead, the receiver starts its requests with it.
         let needs_all = self
             .kept(now)
             .any(|kept| kept.receiver == me && kept.way == Way::AllHolders);
@@ -115,6 +119,7 @@ impl Progress {
             return (Action::BackOff, *wait);
         }
         // A request that no member has served yet shows nothing about its way.
+        // An overdue one counts anyway, or a request that nobody serves would never be given up.
         if is_overdue || !is_pending {
             wait.tries = wait.tries.saturating_add(1);
             wait.tried_at = now;
@@ -140,7 +145,8 @@ impl Progress {
         wait: Wait,
     ) -> bool {
         if wait.tries == 1 {
-            // The rest of the last repair may only have been overtaken by the token.
+            // The first request has worked, which ends the streak, unless this wait began at the
+            // last repair: the rest of that repair may only have been overtaken by the token.
             self.streaks
                 .retain(|&node, streak| node != sender || streak.repaired_at == wait.since);
             return false;
@@ -189,6 +195,7 @@ impl Progress {
     /// The way in which `me` sends the frames that it sequences, and the token. A frame is sealed
     /// once for all members, so the furthest way that one of them needs applies to all.
     pub(crate) fn way(&self, now: Instant, me: NodeId, is_member: impl Fn(NodeId) -> bool) -> Way {
+        // `AllHolders` is applied by the receiver: see `decide`.
         let applies = |kept: &Bypass| {
             kept.sender == me && kept.way < Way::AllHolders && is_member(kept.receiver)
         };

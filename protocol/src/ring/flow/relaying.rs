@@ -24,7 +24,7 @@ pub(crate) struct Relaying {
     /// Frames that were relayed in the current sample, and how many requests for them there were.
     sent: u32,
     requested: u32,
-    /// Visits for which frames are still sent directly.
+    /// Batches that are still sent directly although they are large enough to be relayed.
     direct: u32,
     /// The length of the next such period.
     pause: u32,
@@ -42,7 +42,7 @@ const SAMPLE_FRAMES: u32 = 256;
 /// If more requests come for 1,000 relayed frames, they are sent directly for a while. One lost
 /// frame causes one request.
 const REQUESTED_PERMILLE_MAX: u64 = 30;
-/// The first period without relaying, in visits, and the longest one.
+/// The first period without relaying, in large batches, and the longest one.
 const PAUSE_FIRST: u32 = 1_000;
 const PAUSE_MAX: u32 = 64_000;
 

@@ -141,6 +141,8 @@ impl Flow {
     /// rotation late requests every frame again, and its successor is the first to serve these
     /// requests.
     pub(crate) fn again_max(allowance: u32, backlog: u32, limits: FlowLimits) -> u32 {
+        // No room is needed for new frames. With full sort queues (an allowance of zero),
+        // retransmissions must go on, because frames are freed only when all members have them.
         if allowance == 0 || backlog == 0 {
             limits.max_messages
         } else {

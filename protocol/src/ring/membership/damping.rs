@@ -29,7 +29,8 @@ use crate::{
 const STAYED: Duration = Duration::from_secs(60);
 /// Number of losses without a penalty.
 const FREE: u8 = 2;
-/// A loss by a stall counts as this many.
+/// A loss by a stall counts as this many. Here, a stall is only one that ends the ring because a
+/// frame or token never reaches a member, not any pause in delivery.
 const STALL_LOSSES: u8 = 4;
 /// Further losses are not counted.
 const LOSSES_MAX: u8 = 9;
@@ -180,7 +181,8 @@ impl Damping {
             return None;
         }
         let record = self.records.get(&peer.node)?;
-        // A machine that was fenced or repaired returns at once.
+        // A new incarnation returns at once, because its machine was fenced or repaired. A current
+        // member has no wait, and neither has a node that announced its departure.
         if record.member != peer || !record.is_lost || record.has_left {
             return None;
         }
@@ -193,6 +195,7 @@ impl Damping {
     /// `trial`.
     pub(crate) fn is_on_trial(&self, peer: Member, now: Instant, trial: Duration) -> bool {
         self.records.get(&peer.node).is_some_and(|record| {
+            // The record still says "lost" while the ring that readmits the peer is being formed.
             let is_new =
                 record.is_lost || duration(record.age_ms) + now.since(self.adopted) < trial;
             record.member == peer && record.losses >= 2 * STALL_LOSSES && is_new

@@ -35,6 +35,7 @@ pub(crate) struct Reach {
     declined: BTreeSet<Member>,
     /// Members of the last installed ring.
     ring: Vec<Member>,
+    /// `ring` has not ended: this node has not begun to gather since.
     is_installed: bool,
     pub(crate) rows: Rows,
     /// The serial of each sender's last join or merge-detect.
@@ -176,7 +177,7 @@ impl Reach {
         news
     }
 
-    /// Merges newer rows. Returns whether that changed any link.
+    /// Merges newer rows. Returns whether they had news, as defined by `Rows::learn`.
     pub(crate) fn learn(&mut self, from: Member, table: &ReachTable) -> bool {
         let up = |node| self.peers.get(&node).and_then(PeerState::member);
         self.rows
@@ -214,7 +215,8 @@ impl Reach {
         self.peers.values().filter_map(PeerState::member)
     }
 
-    /// Whether a newer incarnation of the node has replaced this one.
+    /// Whether a newer incarnation of the node has replaced this one. Any other incarnation of this
+    /// node itself counts as replaced.
     pub(crate) fn is_over(&self, member: Member) -> bool {
         self.peer_is(member.node, |peer| peer.has_replaced(member))
             || (member.node == self.me.node && member != self.me)
@@ -303,7 +305,7 @@ impl Reach {
         row.doubtful = list(PeerState::is_doubted);
     }
 
-    /// Forgets the rows and serials of all other senders.
+    /// Forgets the rows and serials of the senders that `keep` rejects.
     fn retain(&mut self, keep: impl Fn(Member) -> bool) {
         self.serials.retain(|&owner, _| keep(owner));
         self.rows.retain(keep);

@@ -61,7 +61,7 @@ impl Storage {
     }
 
     /// Until when a ring with this sequence number waits. `None` if it need not, because the number
-    /// is stored.
+    /// is stored. Without a pending write, there is nothing to wait for, and the time is past.
     pub(crate) fn waits_until(&self, seq: RingSeq) -> Option<Instant> {
         if mutant!(RingSeqNotStored) {
             return None;

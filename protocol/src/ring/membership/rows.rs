@@ -93,8 +93,8 @@ impl Rows {
         self.others.retain(|&owner, _| keep(owner));
     }
 
-    /// Merges newer rows; those of peers that are up even beyond [`ROWS_MAX`]. Returns whether that
-    /// changed any link.
+    /// Merges newer rows; those of peers that are up even beyond [`ROWS_MAX`]. Returns whether the
+    /// content of a known row has changed, or a new row denies a link.
     pub(super) fn learn(
         &mut self,
         from: Member,
@@ -110,6 +110,7 @@ impl Rows {
             let has_room = self.others.len() < ROWS_MAX || is_up(owner);
             match self.others.get_mut(&owner) {
                 // A row from its owner counts, whatever version came through others.
+                // A relayed one counts only if it is newer, and the owner is not heard directly.
                 Some(known) if first_hand || (known.version < row.version && !known.first_hand) => {
                     known.version = row.version;
                     known.first_hand = first_hand;

@@ -32,6 +32,7 @@ impl Parts {
     pub(crate) fn take(&mut self, from: Member, part: &Part<'_>) -> Option<Bytes> {
         let count = usize::from(part.count);
         // Most fragments belong to the newest frame.
+        // A retransmission may be split into more fragments, which are collected separately.
         let known = self.begun.iter().rposition(|begun| {
             begun.from == from && begun.id == part.id && begun.parts.len() == count
         });

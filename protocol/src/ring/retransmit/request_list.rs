@@ -29,7 +29,8 @@ pub(crate) fn watch(common: &mut Common, token: &mut Token) -> Step {
     let installed = &common.installed;
     let is_ours =
         |missing: &MissingFrame| missing.ring == installed.ring && installed.has_node(missing.node);
-    // Drop an entry of an old ring, or of a node that is no member. Nobody else would remove it.
+    // Drop an entry of an old ring, or of a node that is no member. Nobody else would remove it. In
+    // Recovery, where the token's ring is not installed yet, other old rings' entries are valid.
     token
         .missing
         .take_if(|missing| token.ring == installed.ring && !is_ours(missing));
@@ -145,6 +146,7 @@ pub(crate) fn serve(common: &mut Common, token: &mut Token, ring: RingId, most: 
                 }
                 served += common.send_ordered_again(way, frame);
             }
+            // Keep the request if flow control has held it back, or all holders are to answer it.
             if !is_served || way == Way::AllHolders && !is_back {
                 ask(token, ring, seq);
             }
@@ -221,7 +223,8 @@ pub(crate) fn request(common: &mut Common, token: &mut Token, lacking: &[Seq]) {
     }
     let way = wait.way;
     let tries = wait.tries;
-    // The token names only one missing frame. The member that has tried hardest gets the entry.
+    // The token names only one missing frame. The member that has tried hardest gets the entry, but
+    // a final one stays, because all members must see it.
     if token
         .missing
         .is_none_or(|other| !other.is_final && (other.way, other.tries) < (way, tries))

@@ -97,6 +97,7 @@ pub(crate) enum Pace {
 }
 
 impl Pace {
+    /// Whether members wait for the token, so that it is retransmitted quickly.
     fn is_needed(self) -> bool {
         matches!(self, Self::Busy | Self::Saturated)
     }
@@ -150,7 +151,8 @@ impl TokenRetransmitter {
         self.ring
     }
 
-    /// Whether a member of `ring` can never install the ring of these tokens any more.
+    /// Whether a member of `ring` can never install the ring of these tokens any more, because the
+    /// ring sequence numbers that a node installs only grow.
     pub(crate) fn is_overtaken_by(&self, ring: RingId) -> bool {
         ring.seq >= self.ring.seq && ring != self.ring
     }
@@ -174,6 +176,7 @@ impl TokenRetransmitter {
             return false;
         }
         self.is_late = false;
+        // Only a token that was not held, and has made exactly one rotation, measures its time.
         if let Some(passed_at) = self.passed_at.take()
             && hop == self.accepted.saturating_add(self.members())
         {
@@ -181,6 +184,7 @@ impl TokenRetransmitter {
             self.is_late = self.rotation.is_late(took);
             // Do not measure a rotation in which the token was retransmitted (Karn's rule).
             // Otherwise each lost token would lengthen the wait for the next one.
+            // In a saturated ring, a copy shows no loss, because the token may only be queued.
             let was_lost =
                 |retained: &Retained| retained.copies > 1 && retained.pace != Pace::Saturated;
             if !self.retained.as_ref().is_some_and(was_lost) {
@@ -233,6 +237,7 @@ impl TokenRetransmitter {
         // An idle token is retransmitted late. So it goes over all links, and one that fails does
         // not stop the ring. If a network has failed for all members, each of them would lose the
         // token. So one that arrives late is forwarded over all links, too.
+        // The exception is a delay that a queue explains: see `Pace::Saturated`.
         let is_queued = pace == Pace::Saturated && self.took[0] < queued_max(self.took[1]);
         let is_redundant = pace == Pace::Idle || self.is_late && !is_queued;
         let routing = if is_redundant {
@@ -269,6 +274,8 @@ impl TokenRetransmitter {
                 .lost_at
                 .is_some_and(|last| common.now.since(last) < LOSSES_REMEMBERED);
             let first = match pace {
+                // If the last ring's token got stuck, ask for the acknowledgement early, too:
+                // `state/stuck_token.rs` decides by how long the copies stay unanswered.
                 Pace::Idle if !loses && common.stuck.is_none() => {
                     common.settings.token_hold * 5 / 4 + RESEND_WAIT_MAX
                 }
@@ -496,7 +503,7 @@ impl Rotation {
     }
 }
 
-/// A lost token or frame is remembered for this long. Meanwhile, each idle token is acknowledged.
+/// A lost token is remembered for this long. Meanwhile, each idle token is acknowledged.
 const LOSSES_REMEMBERED: Duration = Duration::from_secs(10);
 
 /// Within less time the successor may only be waiting for a CPU.
@@ -506,7 +513,7 @@ const RESEND_WAIT_MAX: Duration = Duration::from_millis(20);
 /// The longest wait between two copies, so that the ring continues soon after an outage, however
 /// long its token timeout is.
 const BACKOFF_MAX: Duration = Duration::from_millis(300);
-/// While members wait for the token, the waits between this many copies are at most twice as long.
+/// While members wait for the token, this many copies are at most 2 * [`RESEND_WAIT_MAX`] apart.
 /// On a path that loses 40 % of its packets, one token in 10,000 needs more. If the successor is
 /// paused, many copies would only fill its socket.
 const COPIES_QUICK: u32 = 10;

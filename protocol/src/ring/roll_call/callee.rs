@@ -58,7 +58,8 @@ impl Callee {
         let RollCallPromise { called_at, since } = self.promise;
         let interval = schedule::call_interval(common);
         let is_old = called_at <= common.now - interval;
-        // When a round of a stall begins, a much longer promise is available at once.
+        // Promises are backdated in steps, the rounds of `links::Stall` (not the rounds of calls).
+        // After a step, a new promise extends the lease even if the last one is recent.
         is_old || since + interval <= available
     }
 

@@ -28,8 +28,8 @@ impl OverdueWarning {
         else {
             return;
         };
-        // This runs in every round. If it is two rounds late, this node itself was paused and has
-        // called nobody, so it must not blame the others.
+        // This runs in every round of calls. If it is two rounds late, this node itself was paused
+        // and has called nobody, so it must not blame the others.
         let round = ROUND_INTERVAL_MAX.max(schedule::round_interval(common));
         if now.since(first) > WARN_AFTER + round * 2 {
             return;

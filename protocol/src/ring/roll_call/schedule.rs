@@ -22,7 +22,8 @@ pub(super) fn call_interval(common: &Common) -> Duration {
     common.token_timeout() / CALLS_PER_LEASE
 }
 
-/// The time between two rounds of calls. The lease must outlast one round that is lost.
+/// The time between two rounds of calls, each of which goes to the members that are due. The lease
+/// must outlast one round that is lost, which limits how far a large cluster slows them down.
 pub(super) fn round_interval(common: &Common) -> Duration {
     let lease = common.token_timeout();
     let paced = common.settings.pacing().urgent().min(lease / 4);

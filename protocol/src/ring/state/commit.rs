@@ -106,7 +106,8 @@ impl Commit {
                 .members()
                 .eq(self.retransmitter.route().iter().copied());
         let complete = token.entries.iter().all(|entry| entry.report.is_some());
-        // Before this node's own report has been sent, no genuine token can contain it.
+        // Recovery plans from the reports of all members, which a duplicate from the first rotation
+        // lacks. Before this node's own report has been sent, no genuine token can contain it.
         if !ours || self.waiting.is_some() || !complete {
             return Step::Stay;
         }

@@ -35,7 +35,7 @@ const CROWD_MIN: u32 = 12;
 /// time of day, which is far below.
 const SEQ_FREE: u64 = 1 << 62;
 const SEQ_STEP_MAX: u64 = 1 << 32;
-/// Maximum number of consensus timeouts to wait for missing links.
+/// Maximum number of consensus timeouts to wait for missing links, or for changes to stop.
 const LINKS_CONSENSUS: u32 = 4;
 /// Join intervals without a change after which another choice counts as disagreement.
 const SETTLED_JOINS: u32 = 2;
@@ -45,7 +45,7 @@ const LEAVE_DIVISOR: u32 = 5;
 /// The sets of Amir et al. 1995, section 4.2. They only grow. The choice among nodes that do not
 /// all reach each other is our own, see [`clique`](crate::ring::membership::clique).
 ///
-/// This node proposes and accepts nothing before every considered peer that is up has sent a join.
+/// This node proposes nothing before every considered peer that is up has answered or is kept out.
 /// A silent peer is left out only after the consensus timeout, or when the links report it as down.
 #[derive(Debug)]
 pub(crate) struct Gather {
@@ -55,8 +55,8 @@ pub(crate) struct Gather {
     changed: Instant,
     /// Members that are considered.
     proc: BTreeSet<Member>,
-    /// Considered members whose incarnations have ended: they have left, or a newer incarnation has
-    /// replaced them.
+    /// Considered members that have left, were replaced by a newer incarnation, or have reported
+    /// this node as failed. They are never chosen.
     fail: BTreeSet<Member>,
     /// Members that have participated, here or elsewhere. A member that has not, and that is not up
     /// here, counts as dead: stale reports of its links must not keep the others from forming a
@@ -72,19 +72,21 @@ pub(crate) struct Gather {
     chosen: Vec<Member>,
     /// At the last consensus timeout, all members had answered and did not agree.
     disagreed: bool,
-    /// What the last join contained, and when it was sent.
+    /// What the last join contained, or the deferred one will.
     announced: Announced,
+    /// When the last join was sent. `None` before the first.
     joined: Option<Instant>,
-    /// How often it was repeated unchanged.
+    /// How often the last join was repeated unchanged. Repetitions back off with it.
     repeats: u32,
     /// Nodes whose links have changed. Each delays the first join only once.
     peers_seen: BTreeSet<NodeId>,
     /// A deferred join is due.
     join_pending: bool,
-    /// No ring is proposed before this.
+    /// No ring is proposed before this, so that members that leave together cost one membership
+    /// change, and a refused ring is not proposed again at once.
     not_before: Instant,
-    /// Before this, no ring is proposed without all members of the installed one: after a pause the
-    /// links have to come up again.
+    /// Before this, no ring is proposed that has fewer members than the installed one: after a
+    /// pause of this node, its links have to come up again.
     listens_until: Instant,
     /// The member whose restart has ended the installed ring.
     restarted: Option<NodeId>,
@@ -93,8 +95,10 @@ pub(crate) struct Gather {
 /// What a join contains. Any change must be announced to the others.
 #[derive(Debug, Default, Eq, PartialEq)]
 struct Announced {
+    /// The two sets only grow, so their sizes show every change.
     proc: usize,
     fail: usize,
+    /// The version of this node's row in the reach table.
     version: u32,
     chosen: Vec<Member>,
 }
@@ -271,6 +275,7 @@ impl Gather {
         self.joined = Some(common.now);
         self.join_pending = false;
         common.arm_after(Timer::Join, common.settings.join);
+        // `not_before` has no timer of its own. This one leads to `check`, too.
         if self.not_before > common.now {
             common.timers.arm_earlier(Timer::Join, self.not_before);
         }
@@ -290,6 +295,7 @@ impl Gather {
     /// Without news, the joins of a large cluster become rarer.
     fn repeat_join(&mut self, common: &mut Common) {
         let wait = common.settings.pacing().backoff(self.repeats);
+        // Several joins must fit into a consensus timeout, or peers leave this node out as silent.
         let is_due = |last| common.now.since(last) >= wait.min(common.settings.consensus / 4);
         if self.join_pending || self.joined.is_none_or(is_due) {
             self.repeats += u32::from(!self.join_pending);
@@ -368,10 +374,13 @@ impl Gather {
         self.update_soon(common)
     }
 
+    /// Takes in what joins and merge-detects both show: that the sender responds, which members
+    /// participate, and which reach each other.
     fn learn(&mut self, common: &mut Common, from: Member, reach: &ReachTable, heard: Marks) {
         self.fresh.insert(from);
         let known = self.heard.len();
         let proc = &self.proc;
+        // `heard` is a subset of `proc`, so there is nothing to add once their sizes are equal.
         if known < proc.len() {
             self.heard.extend(
                 reach
@@ -433,7 +442,8 @@ impl Gather {
         self.update(common)
     }
 
-    /// Considered peers that are up, but have sent neither a join nor a merge-detect.
+    /// Considered peers that are up and not kept out, but have sent neither a join nor a
+    /// merge-detect of another ring.
     fn silent(&self, common: &Common) -> impl Iterator<Item = Member> {
         let heard = |m: &Member| self.proposals.contains_key(m) || self.elsewhere.contains_key(m);
         self.reached(common)
@@ -450,6 +460,7 @@ impl Gather {
         self.chosen.binary_search(&member).is_err() && self.chosen.iter().any(objects)
     }
 
+    /// The candidates whose answers consensus waits for.
     fn reached(&self, common: &Common) -> impl Iterator<Item = Member> {
         self.candidates(common).filter(move |&member| {
             rules::is_waited_for(
@@ -529,6 +540,8 @@ impl Gather {
         let mut left_out = self
             .candidates(common)
             .filter(|member| self.chosen.binary_search(member).is_err());
+        // Each change restarts the grace period, so the second limit ends it if links keep
+        // flapping. A member that is kept out would not be chosen with more links either.
         common.now.since(self.changed) < common.settings.listen
             && common.now.since(self.began) < common.settings.consensus * LINKS_CONSENSUS
             && left_out.any(|member| gathers(member) && !self.is_kept_out(common, member))
@@ -605,6 +618,8 @@ impl Gather {
         );
     }
 
+    /// Whether the token proposes the chosen members, with a sequence number that is new but does
+    /// not jump too far (see [`SEQ_FREE`]).
     fn accepts(&self, common: &Common, token: &CommitToken) -> bool {
         token.ring.seq <= highest_accepted(common.ring_seq)
             && rules::is_ring_new(token.ring.seq, common.ring_seq)

@@ -149,6 +149,8 @@ impl Operational {
         update_aru(common, &mut token);
         common.note_visit(&token);
 
+        // Idle: this node has sent nothing, no other has since the last visit, and all members have
+        // everything. The first visit does not count: others need the token to install the ring.
         let is_idle = sent == 0
             && token.seq == self.seq_prev
             && rules::may_hold(&token, common.installed.stable);
@@ -376,6 +378,7 @@ impl Operational {
         // back, and a delay means a loss. Otherwise it may be held, unless a member needs it.
         let sent_last = self.pacer.sent_last(token.seq);
         let is_wanted = sent_last && (self.pacer.others_sent() || self.is_requested());
+        // Nobody holds a token that is needed for a retransmission or for a safe delivery.
         let lacks = !rules::lacks_nothing(token) || self.waits_for_stability(common);
         if token.backlog > 0 && self.lossless_visits >= LOSSLESS_VISITS {
             Pace::Saturated
@@ -477,6 +480,7 @@ impl Operational {
         common.take_regular(regular);
         // The original of this frame was lost. The token only tests the links between neighbours,
         // so a failed link to any other sender would go unnoticed until its next ping.
+        // Here and below, `has` is false if `take_regular` has rejected the frame.
         if was_missed && common.installed.queue.has(seq) {
             common.outputs.push_back(Output::CompareLinks(sender));
         }
@@ -553,6 +557,7 @@ impl Operational {
         // steadily.
         let is_taken = self.is_requested() || self.pacer.last().sender != common.me.node;
         match self.passed_at {
+            // No other member holds it, so only its time at this node counts.
             Some(passed_at) if self.comes_back && !is_taken => passed_at.since(common.visits.last),
             _ => common.settings.token_hold,
         }

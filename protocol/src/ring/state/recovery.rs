@@ -92,6 +92,8 @@ impl Recovery {
         self.visit(common, first)
     }
 
+    /// Handles a visit of the new ring's token: retransmits and requests frames of the old ring.
+    /// The ring is installed once all members in a row have lacked nothing.
     pub(crate) fn visit(&mut self, common: &mut Common, mut token: Token) -> Step {
         common.arm_after(Timer::TokenLoss, common.token_timeout());
         let old_ring = common.installed.ring;
@@ -123,6 +125,8 @@ impl Recovery {
         Step::Stay
     }
 
+    /// Keeps a member's frame of the new ring until the installation. Of the old ring, only frames
+    /// in the plan are taken: a late one that no member has reported must be a hole for all.
     pub(crate) fn on_regular(&mut self, common: &mut Common, regular: &Regular<'_>) {
         if regular.head.ring == self.retransmitter.ring() {
             let sender = regular.head.sender;

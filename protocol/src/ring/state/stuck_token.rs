@@ -130,9 +130,10 @@ fn retransmit(common: &mut Common, retransmitter: &mut TokenRetransmitter) {
 }
 
 /// `from` has given up a token of the ring of `members` that is being formed, and no later one has
-/// arrived here. Returns whether this node has denied its successor.
+/// arrived here. Returns whether this node has denied its link to the successor of `from` (step 2).
 pub(super) fn on_given_up(common: &mut Common, from: Member, members: &[Member]) -> bool {
     let successor = token_retransmitter::successor(members, from);
+    // Only a third member can tell which end of the hop is at fault.
     let is_witness = members.contains(&from) && from != common.me && successor != common.me;
     if is_witness {
         separate(common, from, vec![successor]);
@@ -140,7 +141,8 @@ pub(super) fn on_given_up(common: &mut Common, from: Member, members: &[Member])
     is_witness
 }
 
-/// Denies the links to `others`, because the token of `sender` does not reach them.
+/// Denies the links to `others`, because the token of `sender` does not reach them: this node
+/// reports them as unreachable, although they are up.
 fn separate(common: &mut Common, sender: Member, others: Vec<Member>) {
     others
         .iter()

@@ -67,7 +67,8 @@ impl Operational {
         common.arm_after(Timer::TokenHold, self.request_timeout(common));
     }
 
-    /// How long this node waits for the token before it asks again.
+    /// How long this node waits for the token before it asks again. The wait grows with each
+    /// repetition, up to one token hold. A large cluster adds more, because all members are asked.
     fn request_timeout(&self, common: &Common) -> Duration {
         let usual = self
             .retransmitter

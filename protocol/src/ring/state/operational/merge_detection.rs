@@ -46,6 +46,7 @@ const CLIENT_WAIT_MAX: Duration = Duration::from_secs(3);
 /// What a member of an installed ring knows of other rings.
 #[derive(Debug)]
 pub(crate) struct Merge {
+    /// When the ring was installed. Several waits before a merge count from then.
     installed: Instant,
     /// The last notice of each peer, whether a member or not.
     notices: BTreeMap<Member, Notice>,
@@ -53,9 +54,10 @@ pub(crate) struct Merge {
     chosen: Vec<Member>,
     /// The version of this node's row that the others know.
     row: u32,
-    /// When a link or a notice last changed.
+    /// When a link or a peer's ring last changed: see [`STABLE_JOINS`].
     changed: Instant,
-    /// Since when nodes outside the ring are known.
+    /// Since when there are candidates outside the ring, or poor links in it. [`STABLE_MAX_JOINS`]
+    /// counts from then.
     met: Option<Instant>,
     /// When the last merge-detect was sent.
     announced: Instant,
@@ -108,7 +110,7 @@ impl Merge {
             .filter(|peer| !common.installed.has_node(peer.node))
     }
 
-    /// The links report a change of a node that is not a member.
+    /// A peer has come up or gone without ending the ring, or this node's own row has changed.
     pub(crate) fn on_peer(&mut self, common: &mut Common) -> Step {
         self.changed = common.now;
         // Each further link that comes up would outdate the merge-detects of a large cluster.
@@ -167,6 +169,8 @@ impl Merge {
             .notices
             .get(&from)
             .is_some_and(|notice| notice.chosen == self.chosen);
+        // Unlike `consider`, do not wait for the other members' choices: they follow this node's
+        // join. If the choice is the installed ring, there is nothing to change.
         if matches!(step, Step::Stay) && agrees && self.chosen != common.installed.members {
             return Step::gather(GatherCause::Join(from.node));
         }
@@ -175,6 +179,7 @@ impl Merge {
 
     /// See [`Ring::is_about_to_rejoin`](crate::ring::Ring::is_about_to_rejoin).
     pub(crate) fn is_about_to_rejoin(&self, common: &Common, now: Instant) -> bool {
+        // With `RingSeq(0)`, any ring with quorum counts, even one that is older than this ring.
         now.since(self.installed) < CLIENT_WAIT_MAX
             && self
                 .foreign_nodes(common)
@@ -190,7 +195,7 @@ impl Merge {
             .arm_earlier(Timer::Choice, common.now + common.settings.join);
     }
 
-    /// Chosen nodes that are not in the ring.
+    /// Chosen nodes that are not in the ring. Flap damping counts a merge that ends without them.
     pub(crate) fn tries<'a>(&'a self, common: &'a Common) -> impl Iterator<Item = Member> + 'a {
         self.chosen
             .iter()
@@ -201,6 +206,8 @@ impl Merge {
     /// Timer `MergeDetect`.
     pub(crate) fn on_timeout(&mut self, common: &mut Common) -> Step {
         let step = self.consider(common);
+        // Repeat while the last change may have been lost, a foreign node needs a notice that has
+        // not expired, or a better ring still needs the agreement of its members.
         let has_news = self.announcements_left > 0
             || self.foreign_nodes(common).next().is_some()
             || self.chosen != common.installed.members;
@@ -210,6 +217,7 @@ impl Merge {
         step
     }
 
+    /// The same as [`Self::consider`], but a large cluster collects a burst of news first.
     fn consider_soon(&mut self, common: &mut Common) -> Step {
         if common.defers_choice() {
             return Step::Stay;
@@ -371,6 +379,7 @@ impl Merge {
         if mutant!(MergeAtOnce) {
             return Instant::ZERO;
         }
+        // The list is empty if the change only drops a member with poor links.
         if !foreign_nodes.is_empty() && foreign_nodes.iter().all(gathering) {
             // They have no ring to lose.
             return spaced;
