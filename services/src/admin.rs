@@ -116,6 +116,7 @@ impl Admin {
                 out.effect(Effect::DrawKey { command: id, force });
             }
             Command::Invite(invitation) => out.effect(Effect::Invite(id, invitation)),
+            // An invitation for 0 seconds only ends the earlier one for this name.
             Command::Revoke { name } => {
                 out.effect(Effect::Invite(
                     id,
@@ -189,7 +190,8 @@ impl Admin {
             AdminMessage::Kill { target, reason } => {
                 return self.on_kill(sender, target, reason, out);
             }
-            // Not all members may have the message, so they could let another node restart, too.
+            // If it is uncertain, members that lack the message could let another node restart,
+            // too. A target that is no member would never answer, and would block other restarts.
             AdminMessage::Restart(target)
                 if facts.effectiveness == Effectiveness::Uncertain || !self.has_member(target) => {}
             AdminMessage::Restart(target) => {

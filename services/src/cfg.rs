@@ -2,7 +2,7 @@
 //!
 //! Requests for information are answered immediately from local data. Before a shutdown, tracking
 //! clients are asked ([`shutdown`]). Killing a node and reloading the configuration concern all
-//! daemons: see [`crate::admin`].
+//! daemons: see [`crate::admin`] and [`crate::change`].
 
 mod node_table;
 mod shutdown;

@@ -63,6 +63,7 @@ pub(crate) struct Cmap {
     triggers: VecDeque<Trigger>,
     /// Changes that clients were not notified of yet, in order.
     changes: VecDeque<(MapId, JournalEntry)>,
+    /// Limits the log lines about refused writes, which a client can cause at any rate.
     refusals: Throttle<Instant>,
     connections: BTreeMap<ClientId, Connection>,
     /// The last handle of an iteration or a tracking. A handle is valid only on its own connection,
@@ -230,7 +231,7 @@ impl Cmap {
         due.into_iter().flatten().min()
     }
 
-    /// Set if connections have changed and a client tracks them.
+    /// Due at once (`Instant::ZERO`) if connections have changed and a client tracks them.
     fn connections_due(&self) -> Option<Instant> {
         let tracks = |client: &ClientId| {
             self.connections
@@ -372,6 +373,7 @@ impl Cmap {
             (MapId::Stats, &mut self.stats.map),
         ] {
             for record in map.take_journal() {
+                // A reload may change many `uidgid` keys, and one `Authorise` covers them all.
                 if let Some(trigger) =
                     trigger::of(&record).filter(|trigger| !self.triggers.contains(trigger))
                 {
@@ -401,8 +403,8 @@ impl Cmap {
         }
     }
 
-    /// Whether the user of this client has as many trackings of its map as all its connections
-    /// together may have.
+    /// Whether this client's user has reached its limit of trackings of the client's map, over all
+    /// its connections. Users who manage the cluster have only the limit of each connection.
     fn has_all_trackings(&self, client: ClientId) -> bool {
         let limited = self
             .connections
@@ -427,6 +429,7 @@ impl Cmap {
             return Reply::TrackAdd(Err(CsError::NoResources));
         }
         let Some(connection) = self.connections.get_mut(&client) else {
+            // Not reached: `handle_request` has checked the connection.
             return Reply::Set(CsError::BadHandle);
         };
         let id = connection.map;

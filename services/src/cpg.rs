@@ -427,7 +427,8 @@ impl Cpg {
         }
         let same =
             |membership: &Membership| membership.pid == pid && Some(membership.group) == group;
-        // Only the client's own connections count, or another user could block its join.
+        // A process must close the connection on which it has left before it joins again (see
+        // `JoinState::Left`). Only its user's connections count, or another user could block it.
         let has_left = |other: &Connection| {
             other.caller.process.uid == connection.caller.process.uid
                 && matches!(&other.state, JoinState::Left(membership) if same(membership))
@@ -442,6 +443,7 @@ impl Cpg {
             .iter()
             .find(|(_, other)| other.state.membership().is_some_and(same));
         if let Some((&holder, other)) = holder {
+            // A connection joins only once, so the holder must not go for one that cannot join.
             if !matches!(connection.state, JoinState::Unjoined) || !connection.displaces(other) {
                 return CsError::Exist;
             }
@@ -766,6 +768,7 @@ impl Cpg {
             // The messages of a process id keep their order with its joins and leaves. So the
             // listener that has the id now is the connection that sent the fragment.
             let pid = || Some(self.connections.get(&client)?.state.membership()?.pid);
+            // It waits for the reply to its last fragment. Process ids are unique only on one node.
             if kind == Fragment::Last && sender.node == self.node && pid() == Some(sender.pid) {
                 let result = if added.is_ok() {
                     CsError::Ok
@@ -790,6 +793,7 @@ impl Cpg {
             return false;
         };
         group.cancel_unfinished();
+        // `client` is a number on the sender's node. Elsewhere it would name another connection.
         let own = (process.node == self.node)
             .then(|| self.connections.get_mut(&client))
             .flatten();

@@ -7,6 +7,7 @@ use protocol::links::Addresses;
 /// go, as in corosync: over TCP, the DLM uses only the first address.
 pub(crate) fn objection_to_move(dlm: &DlmUse, old: &Addresses, new: &Addresses) -> Option<String> {
     let first = |addresses: &Addresses| addresses.iter().next().map(|(_, address)| address.ip());
+    // A new first address counts even if no link is renumbered, as when link 0 is removed.
     let (_, lost) = old.iter().find(|(link, address)| {
         first(old) != first(new) || new.on(*link).is_some_and(|new| new.ip() != address.ip())
     })?;

@@ -204,6 +204,7 @@ impl Evs {
         );
     }
 
+    /// Sends a configuration to all clients, and keeps it for those that connect later.
     fn tell(
         &mut self,
         kind: ConfigurationKind,

@@ -163,10 +163,12 @@ impl Fencing {
     /// The others also begin their wait when a controller fails. Its main process respawns it, and
     /// sbd ends its countdown. After an orderly restart, that process is a new one.
     pub(crate) fn is_fatal_join(&self, group: &[u8], cpg: &Cpg, cfg: &Cfg) -> bool {
+        // While the controller is still in its group, it has not failed.
         if group != CONTROLLER_GROUP || cpg.is_joined_here(group) {
             return false;
         }
         let parents = &self.controller_parents;
+        // Without known parents, two empty lists would make the first controller look respawned.
         let is_respawned =
             !parents.is_empty() && cfg.tracking_clients().eq(parents.iter().copied());
         is_respawned && self.relies_on_reset(self.mode(cpg, cfg))
@@ -183,7 +185,8 @@ impl Fencing {
             .then_some(STRAGGLER_WAIT)
     }
 
-    /// Clients are about to get a view of these members.
+    /// Clients are about to get a view of these members, so none is overdue any more. If it lacks a
+    /// node of the last view with quorum, the fencer's delay starts.
     pub(crate) fn activate(&mut self, now: Instant, members: &[Member], cpg: &Cpg) {
         self.pause = None;
         self.ring_due = None;
@@ -233,6 +236,7 @@ impl Fencing {
 
     /// Ends the silence if the controller is back, or the time is up. Returns whether it did.
     pub(crate) fn end_silence(&mut self, now: Instant, cpg: &Cpg) -> bool {
+        // A silent node is alone in its ring, so any controller in the group is its own.
         let is_over =
             |until: &mut Instant| *until <= now || cpg.nodes_in(CONTROLLER_GROUP).next().is_some();
         self.silent_until.take_if(is_over).is_some()
@@ -257,6 +261,8 @@ impl Fencing {
     /// A whole rotation of the ring that clients know shows that this node is still a member. One visit
     /// does not, because that token may have waited in the socket.
     pub(crate) fn watch(&mut self, ring: RingWatch) {
+        // A ring that has ended proves nothing. A ring of one has no visits, and nobody to evict
+        // this node.
         self.pause.take_if(|pause| {
             ring.operational
                 && ring
@@ -271,7 +277,8 @@ impl Fencing {
             let margin = with_margin(lease.length()) - lease.length();
             self.ring_due.get_or_insert(now + margin + VIEW_LAG_MAX);
         } else {
-            // A ring that came too late stays so until clients get its view.
+            // A ring that came too late stays so until clients get its view. If the lease is held
+            // again, this node has quorum, and was not evicted.
             self.ring_due.take_if(|due| now < *due || lease.is_held());
         }
     }

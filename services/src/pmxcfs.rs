@@ -64,9 +64,9 @@ pub(crate) struct Pmxcfs {
     /// The nodes in the group at the last count.
     group: Vec<u32>,
     /// The nodes of a group that had quorum until the ring grew. Empty once one of them has left the
-    /// group, or the group has enough votes again.
+    /// group, or the group has enough votes again. These are not the ring's incumbents.
     incumbents: BTreeSet<u32>,
-    /// The result of that count.
+    /// Whether the group had enough votes at the last count.
     outcome: VoteOutcome,
     leavers: Leavers,
     /// Whether this node and another one of the group could be cut off together as a minority.
@@ -111,11 +111,13 @@ impl Pmxcfs {
     /// of the last view have stayed together.
     pub(crate) fn begin_sync(&mut self, is_intact: bool) -> Option<Bytes> {
         let this = self.node.get();
+        // The other members report again in this sync.
         self.hosts.retain(|node| *node == this);
         self.hung.retain(|node| *node == this);
         self.incumbents.clear();
         self.leavers = Leavers::default();
         let mut report = vec![u8::from(self.hung.contains(&this))];
+        // An incumbent: its pmxcfs could write until now, and the ring has lost no member.
         if is_intact && self.has_lease && self.may_have_votes() {
             report.push(1);
         }
@@ -147,15 +149,18 @@ impl Pmxcfs {
     pub(crate) fn count(&mut self, cpg: &Cpg, votes: &VoteState) {
         self.group = cpg.nodes_in(GROUP).map(NodeId::get).collect();
         self.hosts.extend(&self.group);
+        // No member has Proxmox.
         if self.hosts.is_empty() {
             self.awaited.clear();
             return;
         }
         self.leavers.follow(&self.group);
+        // Leavers only delay the return of quorum. A group that still has it goes on without them.
         let awaits_leavers = self.outcome == VoteOutcome::TooFew && !self.leavers.is_empty();
         if !awaits_leavers {
             self.outcome = VoteOutcome::of_some(votes, &self.tally(votes, |_| true));
         }
+        // Hosts that have joined the ring ahead of their pmxcfs do not end the incumbents' quorum.
         if self.outcome == VoteOutcome::TooFew
             && self.has_incumbents(votes, |node| self.group.contains(&node))
         {
@@ -188,12 +193,14 @@ impl Pmxcfs {
                 api::list_ids(&awaited)
             );
         } else if awaited != self.awaited && self.outcome == VoteOutcome::Enough {
+            // The list also empties when the ring loses quorum, hence the check for `Enough`.
             info!("pmxcfs is connected on enough nodes to write to /etc/pve");
         }
         self.awaited = awaited;
     }
 
-    /// Whether the ring has quorum, and there are incumbents, all of which are chosen.
+    /// Whether the incumbents keep their quorum. They had it together, so `is_chosen` must hold for
+    /// all of them, and it never outlasts the quorum of the ring.
     fn has_incumbents(&self, votes: &VoteState, is_chosen: impl Fn(u32) -> bool) -> bool {
         if mutant!(JoinEndsGroupQuorum) {
             return false;
@@ -203,7 +210,8 @@ impl Pmxcfs {
             && votes.verdict().is_quorate()
     }
 
-    /// Those of the chosen members that count for pmxcfs.
+    /// Those of the chosen members that count for pmxcfs: the nodes in its group, and those without
+    /// Proxmox, which vote like a quorum device.
     fn tally<'a>(&self, votes: &'a VoteState, is_chosen: impl Fn(u32) -> bool) -> Tally<'a> {
         let counts = |node| {
             if mutant!(AbsentPmxcfsVotes) {
@@ -227,7 +235,8 @@ impl Pmxcfs {
             return self.has_incumbents(votes, |node| completion.has_stayed(node));
         }
         // With the vote of a quorum device, either half of a merged ring has enough votes. A lease
-        // without a gap shows that this half has had that vote all along.
+        // without a gap shows that this half has had that vote all along, unless a node that has
+        // joined had quorum when this one had none. If none has joined, there is no other half.
         let members = votes.members().iter().map(|member| member.node);
         let mut joined = members.filter(|node| !completion.has_stayed(*node));
         side.is_decisive() || joined.all(|node| self.has_lease && !exchange.is_incumbent(node))
@@ -320,7 +329,7 @@ impl Pmxcfs {
             if is_decided {
                 feed.decide(may_have_quorum);
             }
-            // While that is open, pmxcfs can lose quorum, but not gain it.
+            // Until the ring and the votes are settled, pmxcfs can lose quorum, but not gain it.
             let is_quorate = may_have_quorum && (is_decided || feed.was_told_quorate());
             feed.send(now, is_quorate, quorum, out);
         }

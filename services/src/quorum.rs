@@ -38,6 +38,7 @@ pub(crate) struct Quorum {
 #[derive(Clone, Copy, Debug, Default)]
 struct Connection {
     model: Model,
+    /// It has asked for notifications of changes, with `quorum_trackstart`.
     listens: bool,
     /// What it is told instead of the provider's verdict: see [`Quorum::overrule`].
     is_quorate: Option<bool>,
@@ -162,7 +163,8 @@ impl Quorum {
     ) {
         for model in [Model::V1, Model::V0] {
             for client in self.listeners(model).filter(&is_chosen) {
-                // Whatever has overruled this connection also tells it of the loss.
+                // A client that is overruled as quorate learns of a loss through `overrule`, so
+                // that the loss does not overtake its group's events.
                 let connection = self.clients[&client];
                 if current.is_quorate || connection.is_quorate != Some(true) {
                     out.notify(client, connection.event(current));
@@ -189,6 +191,7 @@ impl Quorum {
         };
         let reply = match request {
             Request::GetQuorate => Reply::GetQuorate {
+                // An overruled "quorate" can lag behind the lease, so it is not enough here.
                 quorate: current.is_quorate && connection.is_quorate != Some(false),
             },
             Request::TrackStart { flags } => {

@@ -101,7 +101,7 @@ pub struct ClaimList {
 pub(crate) struct QuorumFacts {
     /// The ring for which it holds a valid quorum lease.
     pub(crate) quorate_ring: Option<RingId>,
-    /// The sync is complete, and neither the ring nor this node is ending.
+    /// The sync is complete, no transitional configuration has followed, and this node stays.
     pub(crate) is_regular: bool,
     /// [`TokenRecord::end`] on its disk.
     pub(crate) stored_end: u64,
@@ -110,8 +110,11 @@ pub(crate) struct QuorumFacts {
 /// What the votes say about the ring. Counting them is too slow for each input.
 #[derive(Clone, Copy, Debug, Default)]
 struct RingVotes {
+    /// Each partition with quorum has one of the members, so they know the latest reservation.
     is_blocking: bool,
+    /// An active voter set has `two_node`, so both nodes can have quorum apart.
     two_node: bool,
+    /// An active voter set has a quorum device, so separate halves can have quorum in turn.
     has_device: bool,
 }
 
@@ -264,11 +267,13 @@ impl Sessions {
 
     pub(crate) fn counts(&self) -> SessionCounts {
         // Most pairs run only Pacemaker, and must not get a warning about locks with each failure.
+        // A stored timeout shows that locks were used, perhaps on another node or before a restart.
         let uses_locks = self.was_asked || self.token_record().timeout_ms > 0;
         let has_fault = match self.obstacle {
             // This is a setting, and each claim is refused with the remedy.
             Some(GrantObstacle::NoProvider) => false,
             Some(_) => true,
+            // Locks also wait while members have yet to store the reservation.
             None => self.reservation.witnesses().is_some(),
         };
         SessionCounts {
@@ -309,6 +314,7 @@ impl Sessions {
             }
             let key = self.local.key_of(number);
             let first = self.table.queue(key).next();
+            // Registry entries of one name do not wait for each other.
             let is_rival = |first: &&OrderedClaim| {
                 first.terms.is_exclusive() && first.id != self.own_id(number)
             };
@@ -318,6 +324,7 @@ impl Sessions {
             ) {
                 (Some(error), _) => self.local.refuse(number, error, None, out),
                 (None, Some(first)) => self.local.refuse(number, first.refusal(), Some(first), out),
+                // Nothing is ahead of this try-lock: it waits only for the ring to grant it.
                 (None, None) if self.local.prolong_attempt(now, number) => {}
                 (None, None) => {
                     let text = "the ring has not ordered the claim in time";
@@ -374,7 +381,7 @@ impl Sessions {
         report.encode()
     }
 
-    /// A member's part of the sync has arrived.
+    /// A member's part of the sync has arrived. It may not list another node's claims as its own.
     pub(crate) fn stage(&mut self, sender: NodeId, data: &[u8]) {
         match SessionReport::decode(data) {
             Some(report)
@@ -412,7 +419,8 @@ impl Sessions {
         self.handle_votes(votes);
         let former = std::mem::replace(&mut self.members, completion.members.clone());
         self.ring = Some(completion.ring);
-        // With `two_node`, a node keeps its lease beside the other one.
+        // With `two_node`, a lost node that still runs keeps its quorum. Neither node may go on
+        // serving then, or both would grant the same locks.
         let may_run = |member: &Member| self.member(member.node).is_none() && !has_ended(*member);
         let mut has_rival = self.votes.two_node && former.iter().any(may_run);
         if mutant!(PairGrantsApart) {
@@ -442,9 +450,11 @@ impl Sessions {
     /// After a split brain, for example by force, the holder with the highest token stays.
     fn depose_rivals(&mut self, out: &mut Outbox) {
         for claim in self.table.iter() {
+            // Each node deposes its own clients, and the release tells the other members.
             if claim.id.member != self.this || !self.local.is_held(claim.id.number) {
                 continue;
             }
+            // An absent holder is `Expiring`, and deposes nobody. The id breaks a tie.
             let outranks = |other: &&OrderedClaim| {
                 other.state == ClaimState::Held && (other.token, other.id) > (claim.token, claim.id)
             };
@@ -587,7 +597,8 @@ impl Sessions {
             self.local.grant(now, id.number, None, out);
         }
         if is_own && self.obstacle.is_none() {
-            // A stall may have used up its time, and the new ring has yet to reserve tokens.
+            // A stall may have used up a try-lock's time, and the new ring has yet to reserve
+            // tokens. With an obstacle, it would wait for more than the ring: no extra time then.
             self.local.prolong_attempt(now, id.number);
         }
         self.table.append(id, terms, unix_us);
@@ -693,6 +704,7 @@ impl Sessions {
                 self.local.grant(now, number, Some(token), out);
             }
         }
+        // After `until`, only the `Expire` message is missing, and a try-lock can wait for that.
         let waits = self.absent.unknown_until().is_some_and(|until| now < until);
         waits.then_some(GrantObstacle::UnknownHolders)
     }

@@ -46,6 +46,7 @@ pub(crate) struct Queries {
     this: NodeId,
     /// The members of the ring.
     members: BTreeSet<NodeId>,
+    /// The number of this node's latest question. Answers with another one are ignored.
     number: u64,
     query: Option<Query>,
     /// The nodes for which the daemon prepares an answer, each with its latest question if that is
@@ -256,7 +257,8 @@ impl Queries {
         self.give_up(|node| node == sender && is_full, out);
     }
 
-    /// Stops waiting for these members, and ends the query if no other is left.
+    /// Stops waiting for these members, and ends the query if no other is left. `Answers::missing`
+    /// lists only other members, never this node.
     fn give_up(&mut self, is_missing: impl Fn(NodeId) -> bool, out: &mut Outbox) {
         if let Some(Query {
             waiting, result, ..

@@ -136,6 +136,7 @@ impl Restarts {
                  /usr/share/doc/corosync-rs/installing.md",
             ),
         };
+        // The DLM's objection overrides an agreement, and replaces the text of a plain refusal.
         let answer = match (answer, dependents.dlm.objection_to_stop()) {
             (RestartAnswer::Agreed | RestartAnswer::Refused(_), Some(reason)) => {
                 RestartAnswer::Refused(reason)
@@ -153,7 +154,8 @@ impl Restarts {
         me: NodeId,
         out: &mut Outbox,
     ) {
-        // `Second` belongs to a later request than the one that counts.
+        // A member that refuses or cancels stays, so another one may restart. But `Second` belongs
+        // to a later request than the one that counts.
         if !matches!(answer, RestartAnswer::Agreed | RestartAnswer::Second) {
             self.away.take_if(|(away, _)| away.node == sender);
         }

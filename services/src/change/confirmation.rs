@@ -37,6 +37,8 @@ struct Unconfirmed {
     /// The administrator has declared that the nodes outside of this ring are off. That says
     /// nothing about the nodes that are absent from a later one.
     may_force_in: Option<RingId>,
+    /// Force takes effect only when the ring delivers it, and must not be requested again
+    /// meanwhile.
     has_forced: bool,
 }
 
@@ -90,6 +92,7 @@ impl Confirmations {
                 Some(removed) if !removed.iter().any(|node| reports.is_needed(*node, votes)) => {
                     out.conclude(command.client, Ok(()));
                 }
+                // A member has yet to install it, or a removed node is still needed.
                 _ => self.commands.push(command),
             }
         }

@@ -106,7 +106,7 @@ impl ChangeMessage {
 
     /// `None` if the message is malformed, too long, or of an unknown kind.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        // Only the first variant, a request, brings a file.
+        // Byte 1 is the variant. Only the first one, `Reload`, brings a file and may be longer.
         if bytes.len() > REPORT_BYTES_MAX && bytes[1] != 0 {
             return None;
         }
@@ -119,6 +119,7 @@ struct CutLines;
 
 impl CutLines {
     fn serialize<S: Serializer>(lines: &[String], to: S) -> Result<S::Ok, S::Error> {
+        // The 64 bytes are for the line that counts the rest.
         const ROOM: usize = REFUSAL_BYTES_MAX - 64;
         let mut text = String::new();
         for (index, line) in lines.iter().enumerate() {

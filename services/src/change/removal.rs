@@ -77,6 +77,7 @@ impl Removal {
         let Some(list) = &self.postponed else {
             return false;
         };
+        // A node counts as gone only without its vote, because quorum may need it until then.
         let has_left = |node| !members.contains(node) && !votes.voters.contains(node);
         let is_due = !self.has_requested
             && list.staying.first() == Some(&me)

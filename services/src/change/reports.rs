@@ -138,6 +138,7 @@ impl MemberReports {
         let own = &self.own.file;
         // Until this node's report is delivered, its former file would count for the present one.
         let is_delivered = self.delivered.get(&self.me) == Some(&self.own);
+        // A file without `config_version` (0) is never handed on, so it needs no agreement.
         if own.agreement.is_some() || own.version == 0 || !is_delivered {
             return None;
         }
@@ -166,9 +167,11 @@ impl MemberReports {
     /// Whether so many members with this node's file speak for the cluster.
     fn are_enough(&self, count: usize, votes: &VoteFacts<'_>) -> bool {
         // With a quorum device or unequal votes, a quorate ring may be no majority of the nodes.
+        // Without a quorum provider (`None`), any partition would pass, so it needs the majority.
         if votes.quorate == Some(true) && count == self.members.len() {
             return true;
         }
+        // The larger count, so that neither a small partition nor a short node list lowers the bar.
         let nodes = self.members.len().max(self.own.file.nodes.len());
         votes.is_quorate() && is_majority(count, nodes)
     }
@@ -189,6 +192,8 @@ impl MemberReports {
         let own = &self.own.file;
         let is_rival = own.version == base.version && own.digest != base.digest;
         match proposal {
+            // Some members have yet to switch to the last key, which a new one would overwrite in
+            // `authkey.new`.
             Proposal::Key(_) if self.keys.values().any(|key| *key != self.keys[&by]) => {
                 Some(DIFFERENT_KEYS.to_owned())
             }

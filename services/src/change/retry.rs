@@ -30,7 +30,8 @@ pub(super) struct ReloadRetry {
     interval: Duration,
     next: Instant,
     until: Instant,
-    /// Whether the reload has yet to end force.
+    /// An administrator's reload ends a temporary force of quorum. If that reload applied nothing,
+    /// the round that completes it does so instead.
     ends_force: bool,
     /// The number of the decided voter set at the time of the reload.
     voter_set: Option<u64>,

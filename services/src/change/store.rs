@@ -214,6 +214,8 @@ impl<C: LoadedConfig> FileStore<C> {
 
     /// The next input for the node.
     pub fn poll_done(&mut self) -> Option<Done> {
+        // Queued results go first: the node takes `Installed` to mean that the key it uses is on
+        // the disk, so it must have seen `KeyAdopted`.
         if self.results.is_empty() && self.is_report_due && self.writer.is_installed() {
             self.is_report_due = false;
             return Some(Done::Installed(self.file.clone()));
@@ -412,6 +414,7 @@ impl<C: LoadedConfig> FileStore<C> {
             file.agreement = file.agreement.max(self.file.agreement);
         }
         match check.subject {
+            // A plain reload has read its files from the disk, so there is nothing to write.
             CheckSubject::OwnFiles => {}
             CheckSubject::Key(_) => self.writer.install_key(&config.settings().links),
             CheckSubject::File(_, agreement) => {
@@ -480,6 +483,7 @@ impl<C: LoadedConfig> FileStore<C> {
                     warn!("cannot use a newer configuration from another node: {line}");
                 }
             }
+            // `Checked::Unlisted`: an error is never `Good`.
             Err(_) => warn!("a newer configuration from another node no longer lists this node"),
         }
     }

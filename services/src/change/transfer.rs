@@ -147,6 +147,7 @@ impl ConfigSync {
             // Another node may have fetched a part of it. A new agreement comes without a text.
             file.text = self.file.text.clone();
         }
+        // A fetch under way was judged against the old file, so it ends with a new one.
         if self.file != file {
             self.file = file;
             self.coming = None;
@@ -184,7 +185,7 @@ impl ConfigSync {
         peer.frame_bytes = frame_bytes;
     }
 
-    /// A session with a node has started.
+    /// A session with a node has started. `handle_path` has added the peer for it.
     pub(crate) fn handle_up(&mut self, now: Instant, node: NodeId) {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.announce(now);
@@ -320,7 +321,7 @@ impl ConfigSync {
         self.schedule();
     }
 
-    /// Asks for the next part of the newer text, if it comes from this node.
+    /// Asks `from` for the next part of the newer text, unless another node is its source.
     fn fetch(&mut self, from: NodeId) {
         if let Some(coming) = self.coming.as_ref().filter(|coming| coming.from == from) {
             let note = Note::Ask(coming.news.digest, bytes_u32(coming.text.len()));
@@ -357,6 +358,7 @@ impl ConfigSync {
             _ => return,
         };
         let total = usize::try_from(piece.total).unwrap_or(usize::MAX);
+        // An empty piece makes no progress, so the same request would be repeated without end.
         let is_next = bytes_u32(coming.text.len()) == offset && !piece.bytes.is_empty();
         if !is_next || total > TEXT_BYTES_MAX || coming.text.len() + piece.bytes.len() > total {
             // A late duplicate, or a fault of the sender. The next announcement starts again here.

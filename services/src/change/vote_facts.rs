@@ -21,6 +21,7 @@ pub(crate) struct VoteFacts<'a> {
 }
 
 impl VoteFacts<'_> {
+    /// Without a quorum provider, every partition counts as quorate.
     pub(super) fn is_quorate(&self) -> bool {
         self.quorate != Some(false)
     }

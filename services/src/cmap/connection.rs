@@ -200,6 +200,7 @@ impl Connection {
         let overlaps = |tracking: &Tracking| {
             let name = tracking.name.as_bytes();
             let prefix = prefix.as_bytes();
+            // The tracked name is under the prefix, or it is shorter and covers all keys under it.
             name.starts_with(prefix)
                 || (prefix.starts_with(name)
                     && (name.is_empty() || tracking.track_type & track::PREFIX != 0))

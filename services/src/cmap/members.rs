@@ -16,7 +16,7 @@ use crate::node::{outbox::Topic, sync::Completion};
 pub(super) struct Members {
     addresses: BTreeMap<NodeId, Addresses>,
     seen: BTreeMap<NodeId, KnownMember>,
-    /// Versions that members have sent in the current round of the sync.
+    /// Versions that members have sent in the current sync. They reach cmap only if it completes.
     staged: BTreeMap<NodeId, u64>,
 }
 
@@ -118,6 +118,7 @@ impl Members {
         let Some(told) = told.first_chunk() else {
             return false;
         };
+        // Only nodes that have been members have keys under `runtime.members`.
         if self.seen.contains_key(&sender) {
             map.set(
                 well_known::member(sender, "config_version"),
@@ -138,6 +139,7 @@ impl Members {
                 _ => 0,
             };
             map.set(well_known::member(node, "config_version"), told);
+            // 0 means that the version is not set or not known, so there is nothing to compare.
             if told != own && told != 0 && own != 0 {
                 warn!(%node, version = told, own, "node has a different totem.config_version: see `corosyncctl doctor`");
             }

@@ -59,12 +59,14 @@ impl Traffic {
         }
     }
 
+    /// The counters for a message. Sets `changed`, because each caller increments one.
     fn find(&mut self, message: &[u8]) -> Option<&mut Counts> {
         let (service, kind) = match Topic::of(message)? {
             Topic::Sync => (sync::part_of(message)?, 0),
             Topic::Cpg => (Service::Cpg, *message.get(1)?),
+            // It numbers its kinds from 0, which stands for the sync here.
             Topic::Votequorum => (Service::Votequorum, message.get(1)?.checked_add(1)?),
-            // Both number their kinds from 0, and share the counters of cfg.
+            // So do these two. They share the counters of cfg, with offsets that keep them apart.
             Topic::Admin => (Service::Cfg, message.get(1)?.checked_add(1)?),
             Topic::Change => (Service::Cfg, message.get(1)?.checked_add(10)?),
             Topic::Evs => (Service::Evs, *message.get(1)?),

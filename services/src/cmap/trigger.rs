@@ -82,6 +82,7 @@ pub(super) fn accepts(key: &str, value: &Value) -> bool {
         let user = key
             .strip_prefix("uidgid.uid.")
             .or_else(|| key.strip_prefix("uidgid.gid."));
+        // Any `u8` is accepted, but only 1 gives a right. Other keys than these take any value.
         let gives = matches!(value, Value::U8(_)) || right_of(value).is_some();
         user.is_none_or(|user| id_of(user).is_some() && gives)
     }

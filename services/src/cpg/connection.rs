@@ -77,8 +77,9 @@ impl Connection {
         }
     }
 
-    /// Whether this client gets the process id of `holder`, which is in the same group. Otherwise
-    /// the first one keeps it, as in corosync.
+    /// Whether this client gets the process id of `holder`, which is in the same group, so that one
+    /// user cannot block another's id. A higher priority wins. Otherwise, and always within one
+    /// user, the first one keeps it, as in corosync, except for the successor below.
     pub(super) fn displaces(&self, holder: &Self) -> bool {
         let own = self.caller;
         let other = holder.caller;

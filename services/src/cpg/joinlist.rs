@@ -75,7 +75,9 @@ fn encode_record(part: &mut BytesMut, group: &Group, pids: &[u32]) {
 pub(super) struct Staging {
     /// Reported processes by group name.
     reported: BTreeMap<Box<[u8]>, BTreeSet<ProcessId>>,
+    /// Memberships that each node has reported, to bound the memory that a faulty one can take.
     counts: BTreeMap<NodeId, usize>,
+    /// Nodes whose reports are malformed or incomplete, and count as empty.
     void: BTreeSet<NodeId>,
 }
 

@@ -13,6 +13,7 @@ use protocol::Instant;
 pub(super) struct Lateness {
     /// The start of the current period.
     since: Instant,
+    /// The sum of the delays in it.
     late: Duration,
     /// The number of delays in it.
     delays: u32,
@@ -24,7 +25,7 @@ pub(super) struct Lateness {
 const PERIOD: Duration = Duration::from_secs(5);
 
 /// A machine is slow if it was late for this share of a period, in per cent, in at least this many
-/// delays.
+/// delays. Without that minimum, a single pause would count as a slow machine.
 const SLOW_PERCENT: u128 = 10;
 const SLOW_DELAYS: u32 = 8;
 

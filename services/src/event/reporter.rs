@@ -23,9 +23,9 @@ pub(crate) struct Reporter {
     /// The members of the last ring.
     members: Vec<Member>,
     peers: BTreeMap<NodeId, Reachability>,
-    /// The connected links.
+    /// The connected links, so that a new frame size is not reported as a link that has come up.
     links: BTreeSet<(NodeId, LinkId)>,
-    /// The peers with only poor links.
+    /// The peers that were reported as poor. Only for them is a good quality an event.
     poor: BTreeSet<NodeId>,
     /// The recent reports of refused packets.
     rejected: Vec<RefusedPacket>,
@@ -115,6 +115,7 @@ impl Reporter {
         let is_here = |node| members.iter().any(|member| member.node.get() == node);
         let lost = || before.iter().filter(|member| !is_here(member.node.get()));
         let left = lost().filter(|member| ring.has_departed(**member));
+        // The first ring has no earlier one that its members could have joined.
         let is_new = |member: &&Member| !before.is_empty() && !before.contains(member);
         NodeEvent::Ring {
             members: members.iter().map(|member| member.node.get()).collect(),
@@ -175,6 +176,7 @@ impl Reporter {
                     cause => cause,
                 };
                 let down = Some(cause);
+                // `Unanswered` repeats while the fault lasts. Only a new cause is an event.
                 if self.last_change(node).is_some_and(|last| last.down == down) {
                     return None;
                 }
@@ -243,6 +245,7 @@ impl Reporter {
                 node,
                 quality: Quality::Poor,
             } => {
+                // The event has the figures of the best link: connected, and with the least loss.
                 let best = to(node).min_by_key(|status| {
                     (
                         !status.is_connected,
@@ -310,6 +313,7 @@ impl Reporter {
                 .filter_map(|link| link.heard)
                 .max();
             let waited = heard.map_or(Duration::ZERO, |heard| now.since(heard));
+            // A peer without a connection sends hellos. The gap between two is no silence.
             if waited > HELLO_MAX.max(2 * links.peer_timeout()) {
                 peer.down = Some(PeerLoss::Silent);
                 events.push(NodeEvent::PeerDown {
@@ -346,6 +350,7 @@ impl Reporter {
                 self.damped.insert(node, until);
                 events.push(NodeEvent::Damped {
                     target: node.get(),
+                    // Another node is kept out by this ring, and this node by the ring of `by`.
                     by: (node == me).then_some(by.get()),
                     wait: until.since(now),
                 });
@@ -385,6 +390,8 @@ impl Reporter {
         sender: Option<NodeId>,
         cause: DatagramError,
     ) -> Option<NodeEvent> {
+        // The first group is an event only if it comes from a listed address. The second names its
+        // node itself, and that node or its address may be unlisted.
         let node = match cause {
             DatagramError::Header(_)
             | DatagramError::OtherCluster { .. }

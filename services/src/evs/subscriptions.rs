@@ -18,6 +18,7 @@ pub(super) struct Subscriptions {
 struct Joined {
     slot: usize,
     times: BTreeMap<Group, usize>,
+    /// The sum of `times`, which `ENTRIES_MAX` limits.
     entries: usize,
 }
 

@@ -96,7 +96,8 @@ impl AddressBook {
         after.iter().for_each(|peer| links.add_peer(now, peer));
     }
 
-    /// The peers that the configuration lacks, with their addresses on this node's links.
+    /// The needed peers that the configuration lacks, with their addresses on this node's links. An
+    /// address that a listed node has now is left out, and so is a peer that has no other.
     fn unlisted(&self) -> Vec<PeerSettings> {
         let is_shared = |link: LinkId| {
             self.addresses
@@ -144,7 +145,7 @@ impl AddressBook {
         let addresses = settings.addresses_by_node();
         let later = now + settings.ring_in_use().token_timeout;
         let at = match &self.next_move {
-            // Often each node requests a reload.
+            // Often each node requests a reload. The repetitions must not postpone the switch.
             Some(next) if addresses == self.addresses => Some(next.at),
             // The addresses have changed again before the scheduled switch, so the wait restarts.
             Some(_) => Some(later),

@@ -59,7 +59,8 @@ pub(crate) struct Backpressure {
     flow: FlowControl,
     /// Clients that are throttled individually, with their [sender ids](OrderedMessage::sender_id).
     held: BTreeMap<ClientId, u64>,
-    /// The client whose message the ring has taken last, with its sender id.
+    /// The client whose message last went straight to the ring, with its sender id. Its share has
+    /// just grown, so it is the one that `assess_client` compares with the limit.
     latest: Option<(ClientId, u64)>,
     waiting: VecDeque<OrderedMessage>,
     waiting_bytes: usize,
@@ -185,6 +186,7 @@ impl Backpressure {
             FlowControl::Open => self.hold_above,
             FlowControl::MulticastsHeld => self.open_at,
         };
+        // During a sync, or behind messages that wait here, more multicasts would only pile up.
         let open = synchronised && self.waiting.is_empty() && queue.queued_bytes() <= mark;
         let flow = if open {
             FlowControl::Open

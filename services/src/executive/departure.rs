@@ -51,6 +51,7 @@ impl Departure {
             if is_announcing() && now < until {
                 return false;
             }
+            // A ring of one has no other node to leave together with.
             let alone = ring.visits().is_none();
             *self = Self::LeavingAt(if alone {
                 now

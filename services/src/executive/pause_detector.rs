@@ -45,6 +45,7 @@ impl PauseDetector {
     /// timeout to be late. This check avoids scanning all timers for every batch of datagrams.
     pub(super) fn on_input(&mut self, now: Instant) -> Option<Instant> {
         let before = std::mem::replace(&mut self.latest, now);
+        // With a very short token timeout, a pause can be shorter than `DELAY_MIN`.
         (now.since(before) >= DELAY_MIN.min(self.token_timeout / 2)).then_some(before)
     }
 

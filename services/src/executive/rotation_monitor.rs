@@ -10,8 +10,9 @@ use protocol::{Instant, ring::Visits};
 /// The token's rotations in one ring.
 #[derive(Debug, Default)]
 pub(crate) struct RotationMonitor {
+    /// The last visit that was counted. `watch` sees each visit many times.
     last: Option<Instant>,
-    /// Number of rotations in a row that were too slow.
+    /// Number of rotations in a row that were too slow. It stays at `SLOW_MAX` once reported.
     slow: u32,
 }
 

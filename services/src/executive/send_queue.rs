@@ -89,11 +89,12 @@ impl SendQueue {
         };
         let visits = ring.visits();
         let waiting_bytes = ring.control_bytes();
+        // `admit` comes last, because it counts the request against the client's limit.
         ready && !node.is_leaving && self.control.admit(client, visits, waiting_bytes)
     }
 
     /// Submits the messages of the services and of waiting clients to the ring. Returns whether
-    /// there were any.
+    /// the ring may have new outputs: there were messages, or the sync has released the clients.
     pub(super) fn submit(
         &mut self,
         now: Instant,

@@ -34,6 +34,7 @@ pub(super) struct StallWatch(Option<Gap>);
 #[derive(Debug)]
 struct Gap {
     ring: RingId,
+    /// When the progress was seen. `ring`, `hold` and `delivered` are as of then.
     since: Instant,
     hold: Duration,
     delivered: u64,
@@ -45,7 +46,8 @@ struct Gap {
 }
 
 impl StallWatch {
-    /// The length of the present stall so far.
+    /// The length of the present stall so far. `None` while the gap is too short to be one. The
+    /// token hold is added to that minimum, because a healthy ring rests for so long.
     pub(super) fn lasted(&self, now: Instant) -> Option<Duration> {
         let gap = self.0.as_ref()?;
         Some(now.since(gap.since)).filter(|lasted| *lasted >= STALL_MIN + gap.hold)
@@ -90,6 +92,7 @@ impl StallWatch {
             } => {
                 // On a lossy network, the token can keep coming while clients wait for one frame.
                 let is_stuck = |gap: &Gap| has_backlog && gap.delivered == delivered;
+                // A gap ends with a new ring, or with a visit after its start that is not stuck.
                 let continues = |gap: &Gap| gap.ring == ring && (gap.since >= at || is_stuck(gap));
                 if self.0.as_ref().is_some_and(continues) {
                     return None;
@@ -112,6 +115,7 @@ impl StallWatch {
 impl Gap {
     /// The event for this gap, if it was long enough to be a stall. It blames this node if that was
     /// paused for at least half of the time, and otherwise the members that did not answer.
+    /// `ring`: the ring that makes progress now; `None` if this node is alone.
     fn end(
         self,
         at: Instant,

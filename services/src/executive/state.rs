@@ -48,6 +48,7 @@ pub(super) fn of(
             .links
             .push(link(now, &status));
     }
+    // Each member gets an entry, even if the links no longer have it as a peer.
     for &member in &members {
         nodes.entry(member).or_default();
     }

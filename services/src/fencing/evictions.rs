@@ -23,8 +23,8 @@ use crate::node::view::{QuorumView, View};
 /// One node's part in that rule.
 #[derive(Debug, Default)]
 pub(super) struct Evictions {
-    /// The last view with quorum. `None` if the local Pacemaker has seen none, and so has started
-    /// no resource.
+    /// The last view with quorum, in which Pacemaker may have started resources. A view without
+    /// quorum clears it if no Pacemaker runs: one that starts then has started no resource.
     quorate_view: Option<View>,
     /// The reports of the present sync.
     standings: BTreeMap<NodeId, Standing>,
@@ -98,12 +98,15 @@ impl Evictions {
     /// Whether quorum for a ring of these members would evict a node.
     pub(super) fn would_evict(&self, members: &[Member]) -> bool {
         let is_absent = |node: &u32| members.iter().all(|member| member.node.get() != *node);
+        // Only the latest view with quorum counts. Nodes that it lacks were evicted before.
         let latest = self.standings.values().max_by_key(|standing| standing.ring);
         latest.is_some_and(|standing| standing.view.iter().any(is_absent))
     }
 }
 
 impl Standing {
+    /// Whether this side has gone on with quorum without `node`, whose report is `other`. It is
+    /// ahead if it had quorum in a later ring, or has kept the quorum that `node` has lost.
     /// After a dead switch, all nodes have lost quorum in the same view. Then none is ahead of
     /// another, and all merge.
     fn has_evicted(&self, node: NodeId, other: &Self) -> bool {

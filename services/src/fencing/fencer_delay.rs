@@ -36,6 +36,7 @@ impl FencerDelay {
         match &effect {
             // The fencer expects an answer from each peer that it knows of. If it still counted the
             // lost one, it could wait 72 s for a peer that has started since, and was never asked.
+            // So a group change passes, unless it would overtake a held event.
             Effect::Notify {
                 event: Event::Cpg(cpg::Event::ConfigurationChange { .. }),
                 ..

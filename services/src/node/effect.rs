@@ -51,7 +51,7 @@ pub enum Done {
     /// [`FileRequest::Check`]: the configuration was checked, and a proposal is on stable storage.
     Checked(CheckId, Checked),
     /// The proposed cluster key of these settings is on stable storage. The node accepts it from
-    /// now on, and changes to it when its round is applied or a peer uses it.
+    /// now on, and changes to it when its reload is applied or a peer uses it.
     KeyStored(Box<ExecutiveSettings>),
     /// [`FileRequest::AdoptKey`]: the settings in use, which differ only in the cluster key.
     KeyAdopted(Box<ExecutiveSettings>),

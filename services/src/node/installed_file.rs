@@ -45,7 +45,8 @@ pub struct Agreement {
 }
 
 impl InstalledFile {
-    /// A file without an agreement.
+    /// A file without an agreement. `digest` covers all of `text`, so the daemon passes only the
+    /// shared settings here.
     pub fn new(text: Bytes, version: u64, nodes: Vec<NodeId>) -> Self {
         let mut hasher = FnvHasher::default();
         hasher.write(&text);
@@ -73,7 +74,8 @@ impl InstalledFile {
             .agreement
             .filter(|own| own.forced != agreement.forced && agreement.max(*own).round > 0)
         {
-            // A command after force counts, whatever the nodes that were off have.
+            // The file with more forces behind it wins, but only if a command has distributed it
+            // (`round > 0`). Otherwise the versions decide.
             return own < agreement;
         }
         if version != self.version {

@@ -207,6 +207,7 @@ impl Admission {
             Command::ReplaceConfig { .. } => (Right::Own, "corosyncctl config"),
             Command::Invite(_) | Command::Revoke { .. } => (Right::Own, "corosyncctl node add"),
         };
+        // `Read` stands in for no right at all, because every command needs more.
         let has = self.right_of(process).unwrap_or(Right::Read);
         let message = match command {
             _ if has >= needs => return Ok(()),

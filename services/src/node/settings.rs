@@ -50,6 +50,8 @@ impl ExecutiveSettings {
     /// What tells this cluster from others that the machine has been in.
     pub fn cluster_id(&self) -> votes::ClusterId {
         let name = cluster_wide::hash([self.links.cluster_name.as_bytes()]);
+        // Only the part that a key rotation keeps, and always with the same cipher, so that neither
+        // a rotation nor another cipher makes this a new cluster.
         let lasting = |key: &ClusterKey| {
             let part = ClusterKey(
                 key.0

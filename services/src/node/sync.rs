@@ -7,9 +7,9 @@
 //! has voted, only votequorum is activated at that position, and the others when the device has
 //! voted.
 //!
-//! All services share one round, and all its messages carry the ring's id, whose nonce makes it
-//! unique. A round is aborted by forgetting it: its late messages name another ring and are
-//! ignored.
+//! A *round* is the sync of one configuration. All services share it, and all its messages carry
+//! the ring's id, whose nonce makes it unique. A round is aborted by forgetting it: its late
+//! messages name another ring and are ignored.
 //!
 //! If a peer leaves out a part or sends one twice, only the contribution of that peer is void. All
 //! members receive the same messages, so they all reach this result.
@@ -170,8 +170,9 @@ struct SyncRound {
 struct Contribution {
     member: Member,
     parts: u32,
-    /// The service of the last part.
+    /// The service of the last part, so that the log can say where the member is stuck.
     last: Option<SyncService>,
+    /// A part was missing or repeated, or the deadline has passed: all parts count as empty.
     void: bool,
     state: ContributionState,
 }
@@ -207,13 +208,14 @@ impl Barrier {
         matches!(self.phase, SyncPhase::Complete | SyncPhase::Ending)
     }
 
-    /// Whether changes of votes may be delivered now.
+    /// Whether changes of votes may be delivered now. That includes `Deciding`, which may be
+    /// waiting for the vote of a quorum device.
     pub(crate) fn admits_votes(&self) -> bool {
         self.admits_clients() || matches!(self.phase, SyncPhase::Deciding(_))
     }
 
     /// Whether a message that is delivered now may not have reached all members, because the
-    /// configuration is ending.
+    /// configuration is ending. Also true until all members have contributed to its round.
     pub(crate) fn is_ending(&self) -> bool {
         !matches!(self.phase, SyncPhase::Complete | SyncPhase::Deciding(_))
     }
@@ -402,6 +404,7 @@ impl Barrier {
 impl SyncRound {
     /// Counts a member's part or its DONE. Each says how many parts came before it, so a mismatch
     /// shows a missing or repeated part, and voids that member's contribution.
+    /// A member that is done or refused is ignored, so that its DONE cannot undo a refusal.
     fn handle_frame(&mut self, sender: NodeId, frame: SyncMessage) -> SyncOutput {
         let Some(progress) = self
             .progress

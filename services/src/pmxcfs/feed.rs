@@ -43,7 +43,8 @@ pub(super) struct Feed {
     /// The members that have sent nothing since the group last changed. Each answers a change with
     /// its state, so the synchronisation lasts at least as long as there is one.
     silent: Vec<u32>,
-    /// For how long it has read nothing. `None` if it has read the last change and all answers.
+    /// For how long it has read nothing while it had events and the ring was delivering. `None` if
+    /// it has read the last change and all answers.
     change_unread_for: Option<Duration>,
     /// When to ask next how far it has read, and the time between the last question and that one.
     query_at: Option<Instant>,
@@ -193,7 +194,8 @@ impl Feed {
         self.watch_reader(now, is_blocked, quorum, out);
     }
 
-    /// Asks how far pmxcfs has read, for as long as something depends on that.
+    /// Asks how far pmxcfs has read: often while an event waits for that (`is_blocked`), and
+    /// otherwise only during a state exchange, to detect a hang.
     fn watch_reader(&mut self, now: Instant, is_blocked: bool, quorum: &Quorum, out: &mut Outbox) {
         if self.query_at.take_if(|at| *at <= now).is_some() {
             let own = quorum.clients().filter(|it| self.connections.contains(it));
@@ -230,12 +232,15 @@ impl Feed {
         let before = self.read;
         self.read = before.max(query.sent.saturating_sub(unread));
         let has_read_all = self.read == self.sent;
+        // The exchange is over when no answer is unread, queued here, or still to come.
         if has_read_all && self.bytes == 0 && self.silent.is_empty() {
             self.change_unread_for = None;
         } else if let Some(time) = &mut self.change_unread_for {
+            // It is not hung if it waits for other members, or is only slow.
             if has_read_all || self.read > before {
                 *time = Duration::ZERO;
             } else if can_read {
+                // A stall does not count: pmxcfs may be repeating a send that flow control refuses.
                 *time += query.interval;
             }
         }

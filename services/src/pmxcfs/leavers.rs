@@ -24,7 +24,7 @@ pub(super) struct Leavers {
 }
 
 impl Leavers {
-    /// These nodes are in the group now.
+    /// These nodes are in the group now. Missing writers become leavers until they are back.
     pub(super) fn follow(&mut self, group: &[u32]) {
         if mutant!(LeaversNotAwaited) {
             return;

@@ -21,6 +21,7 @@ use super::{
 pub(super) struct AbsentHolders {
     /// [`Instant::NEVER`] until the wait has started. Only delivered messages remove one.
     waits: BTreeMap<AbsentHolder, Instant>,
+    /// `start` has run in this ring. A second run would make `take_expired` repeat old waits.
     is_started: bool,
     /// This node has told the members of all waits that end before.
     next_expiry: Instant,
@@ -61,11 +62,13 @@ impl AbsentHolders {
         for claim in table.iter().filter(|claim| claim.token.is_some()) {
             let known = self.remaining(now, AbsentHolder::Known(claim.id));
             let wait = known.unwrap_or(RemainingWait::NotStarted);
+            // An expired holder needs no wait, and a member reports its own holders.
             if wait == OVER || members.contains(&claim.id.member) {
                 continue;
             }
             let mut claim = claim.clone();
             claim.state = ClaimState::Expiring;
+            // The wait does not need the value, and room in the report is limited.
             Arc::make_mut(&mut claim.terms).value.clear();
             bytes += claim.terms.bytes();
             if bytes <= REPORT_BYTES_MAX {
@@ -115,6 +118,7 @@ impl AbsentHolders {
         let mut informed = Vec::new();
         let mut unknown = OVER;
         for (node, report) in sources {
+            // Counting votes is slow, so do it only where the wait would grow.
             if report.unknown > unknown && !informed.is_empty() && is_blocking(&informed) {
                 break;
             }

@@ -34,6 +34,7 @@ struct OwnerAllowance {
     whole_at: Instant,
     /// Only a recorded event adds a name, so [`OWNER_RATE`] bounds their number.
     names: BTreeMap<ClaimKey, Instant>,
+    /// The changes that were left out since the last event. The next event reports this number.
     omitted: u64,
 }
 
@@ -67,6 +68,7 @@ impl HolderLog {
         change: &HolderChange,
     ) -> Option<NodeEvent> {
         let key = &change.terms.key;
+        // Routine is a short job that takes a lock and gives it back by itself.
         let is_routine = key.kind == ClaimKind::Lock
             && change.end.is_none_or(ClaimEnd::is_voluntary)
             && now.since(change.claimed) < ROUTINE_MAX;
@@ -76,6 +78,7 @@ impl HolderLog {
             &mut self.notable
         };
         if owners.len() >= OWNERS_MAX && !owners.contains_key(&key.owner) {
+            // An owner whose allowance is whole again gains nothing from being forgotten.
             owners.retain(|_, owner| now < owner.whole_at);
             if owners.len() >= OWNERS_MAX {
                 return None;

@@ -42,7 +42,7 @@ struct LocalSession {
     timeout_ms: u32,
     /// The time of its last request. The client cannot count a deadline from a later one.
     heard: Instant,
-    /// When all its claims end.
+    /// When its waiting claims and registry entries end. Holders have deadlines of their own.
     expires: Instant,
     /// The stamp of the last renewal, unless that is confirmed.
     unconfirmed: Option<u64>,
@@ -59,7 +59,7 @@ struct LocalClaim {
     terms: Arc<ClaimTerms>,
     claimed: Instant,
     state: LocalState,
-    /// It waits for the ring, but for no other claim: `wait_ms` is 0.
+    /// A try-lock (`wait_ms` is 0): it waits for the ring, but for no other claim.
     is_attempt: bool,
 }
 
@@ -169,6 +169,7 @@ impl LocalSessions {
         let due = until.min(session.expires);
         self.claims.insert(number, claim);
         self.check_at(due);
+        // Registry entries share their name, so an earlier one is no reason to refuse.
         let may_queue = request.wait_ms != Some(0) || !terms.is_exclusive();
         SessionMessage::Claim {
             number,
@@ -274,7 +275,8 @@ impl LocalSessions {
         out.effect(Effect::Session(id, SessionEvent::Renewed { stamp }));
     }
 
-    /// Tells a client that its claim is held, if it still waits.
+    /// Tells a client that its claim is held, if it still waits. `token` is `None` for a registry
+    /// entry, which needs no deadline because it excludes nobody.
     pub(super) fn grant(
         &mut self,
         now: Instant,

@@ -117,6 +117,7 @@ impl SessionReport {
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let report: Self = codec::decode(bytes).ok()?;
         let is_valid = |claim: &OrderedClaim| {
+            // The table sorts by the token but grants by the state, so the two must agree.
             let is_waiter = claim.terms.is_exclusive() && claim.token.is_none();
             claim.terms.check().is_ok() && is_waiter == (claim.state == ClaimState::Waiting)
         };

@@ -48,6 +48,7 @@ enum ReservationPhase {
     },
     /// These members have stored it.
     Storing(BTreeSet<NodeId>),
+    /// Enough members have stored it, so its tokens may be used.
     Open,
 }
 
@@ -77,6 +78,7 @@ impl Reservation {
         TokenReport {
             end,
             timeout_ms,
+            // Without peers, it has no reservation or an outdated one, which proves nothing.
             has_all_peers: !peers.is_empty() && peers.iter().all(is_member),
             is_serving: self.is_serving,
         }
@@ -95,6 +97,7 @@ impl Reservation {
         // Absent nodes may have used any token of the last block.
         self.tokens = self.record.end..self.record.end;
         self.enter(ReservationPhase::Unproven);
+        // The third proof of the file header. `on_quorum` checks the other two.
         if reports.iter().all(|report| report.has_all_peers) {
             self.phase = ReservationPhase::Proven;
         }
@@ -105,7 +108,8 @@ impl Reservation {
         self.has_sent = false;
     }
 
-    /// This node has quorum in the ring. `is_blocking`: the first proof holds.
+    /// This node has quorum in the ring. `is_blocking`: the first proof of the file header holds.
+    /// Serving is the second.
     pub(super) fn on_quorum(&mut self, mut is_blocking: bool) {
         if mutant!(StaleSideGrants) {
             is_blocking = true;
@@ -151,7 +155,8 @@ impl Reservation {
         self.tokens.next()
     }
 
-    /// The message that asks for a new reservation, unless this node has sent it.
+    /// The message that asks for a new reservation. `None`: the ring has no proof or is storing
+    /// one, this node has asked already, or all tokens are used up.
     pub(super) fn request(&mut self, ring: RingId, floor: u64) -> Option<SessionMessage> {
         let may_ask = matches!(
             self.phase,
@@ -213,7 +218,8 @@ impl Reservation {
         self.enter(ReservationPhase::Storing(BTreeSet::new()));
     }
 
-    /// The message that this node has stored the reservation, once `stored_end` shows that.
+    /// The message that this node has stored the reservation, once `stored_end` shows that. It is
+    /// sent once, and not at all if the other members have opened the reservation already.
     pub(super) fn confirm(&mut self, ring: RingId, mut stored_end: u64) -> Option<SessionMessage> {
         let end = self.record.end;
         if mutant!(TokensBeforeStored) {

@@ -117,6 +117,7 @@ impl QuorumDevice {
         if let Some(name) = self.local.registering() {
             route.multicast(&VoteMessage::Register(name.clone()), out);
         }
+        // The device has changed since this node's report, and `announce` sends nothing in a sync.
         if node.own().device != self.state() {
             self.announce(route, out);
         }
@@ -172,6 +173,7 @@ impl QuorumDevice {
         if !state.registered {
             self.names.remove(&sender);
         }
+        // A newer state may have waited for this delivery: see `announce`.
         if sender == self.this.node && self.local.announced() {
             self.announce(route, out);
         }
@@ -382,7 +384,7 @@ impl QuorumDevice {
             let is_alive = arbiters.is_alive(now);
             let has_grant = now < arbiters.vote_until(now, |node| votes.member(node).is_some());
             let casts = has_grant && arbiters.shows_grant(now);
-            // Waiting for the vote can only save a lease.
+            // Without a grant, the verdict waits only while there is a lease that one could save.
             let is_final = has_grant || !lease.is_valid(now);
             if self.local.report_arbiters(is_alive, casts, is_final) {
                 self.announce(route, out);

@@ -46,7 +46,8 @@ pub(super) struct ViewGate {
     /// The view that clients have, in all services. The lease is for this view.
     announced: View,
     lease: QuorumLease,
-    /// Only in [`GateState::Syncing`].
+    /// Renews the lease during the sync, from the promises of the last ring's members. Only in
+    /// [`GateState::Syncing`].
     bridge: Option<LeaseBridge>,
     /// `None` unless the answers were counted by the present votes and members.
     roll_call: Option<RollCallCount>,
@@ -117,7 +118,8 @@ struct NextView {
 enum LeaseWait {
     /// Lost nodes may hold leases, but no quorum depends on that.
     Idle,
-    /// Quorum waits. This node checks and asks the lost nodes again at that time.
+    /// Quorum waits. At that time, this node asks the lost nodes again, or the [`ReturnDelay`]
+    /// ends.
     Asking { again: Instant },
     /// This node has told the members that the leases are over.
     Told,
@@ -214,7 +216,7 @@ impl ViewGate {
         &mut self.holders
     }
 
-    /// Whether this node is in the announced view or the next one, or may hold a lease for an earlier
+    /// Whether `node` is in the announced view or the next one, or may hold a lease for an earlier
     /// one.
     pub(super) fn may_hold_lease(&self, node: u32) -> bool {
         self.announced.members.contains(&node) || self.holders.includes(node)
@@ -232,6 +234,7 @@ impl ViewGate {
         self.holders.end_expectation();
         // The others assume the longer lease until they know that this node has applied the reload.
         let length = self.lease.length();
+        // Between rings no message is needed, because each sync reports the length.
         if length < before && self.route().is_current() {
             self.route()
                 .multicast(&VoteMessage::LeaseLength(length), out);
@@ -463,6 +466,7 @@ impl ViewGate {
         let is_apart = members.iter().all(|node| votes.member(*node).is_none());
         if is_apart && inquiry::question(&ring) == question {
             self.holders.release(|node| node == from);
+            // Only after the last answer, or each answer would repeat the questions to the rest.
             if self.holders.expire_at(now).is_none() {
                 self.check_leases(now, out);
             }
@@ -559,7 +563,9 @@ impl ViewGate {
             .is_some_and(|visits| now.since(visits.previous) > self.absence_max / 3);
         let ends_soon = |end: Instant| end.since(now) < self.absence_max * 2 / 3;
         let is_needed = match self.bridge {
+            // In a sync, the lease can run out although the new ring's token is on time.
             Some(_) => is_overdue || self.lease.poll_timeout().is_some_and(ends_soon),
+            // The promises of a ring without enough votes renew nothing.
             None => is_overdue && self.lease.is_backed(),
         };
         let outlasts = |time| self.lease.poll_timeout().is_none_or(|end| end > time);

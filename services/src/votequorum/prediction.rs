@@ -46,7 +46,9 @@ impl QuorumPredictor {
         if let Some(casts) = scenario.device {
             rest = self.with_device(rest, casts);
         }
+        // The device votes for one side at most, and the scenario gives it only to the rest.
         let lost = self.with_device(lost, false);
+        // Without a change, no new ring forms, so the present verdict is the answer.
         let verdict = if *scenario == QuorumScenario::default() {
             self.0.count()
         } else {
@@ -117,6 +119,7 @@ impl QuorumPredictor {
     /// The reports after the quorum device has voted for these nodes, or has refused to.
     fn with_device(&self, mut reports: Vec<VoteReport>, casts: bool) -> Vec<VoteReport> {
         for VoteReport { device, .. } in &mut reports {
+            // The scenario assumes a working device, and only the voter set's arbiters count.
             if casts && !device.registered {
                 device.registered = true;
                 device.arbiters = self.0.voter_set().rules().arbiters;

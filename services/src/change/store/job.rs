@@ -17,7 +17,8 @@ pub trait LoadedConfig: Clone + fmt::Debug {
     fn settings(&self) -> &ExecutiveSettings;
     /// The file that it comes from, without an agreement.
     fn file(&self) -> &InstalledFile;
-    /// The path of the key file, or else of the configuration file.
+    /// The path of the key file for [`FileKind::Key`], and of the configuration file for all
+    /// others.
     fn path(&self, kind: FileKind) -> &Path;
     /// Replaces the cluster key.
     fn set_key(&mut self, key: ClusterKey);
@@ -80,7 +81,7 @@ pub struct ParsedText<C> {
 }
 
 impl<C> ParsedText<C> {
-    /// This node's file, unless it has the text already.
+    /// This node's file, unless it cannot be read or has the digest of the text already.
     pub(super) fn other_file(&self) -> Option<&InstalledFile> {
         let own = self.own.as_ref();
         own.filter(|own| own.digest != self.file.digest)

@@ -124,7 +124,8 @@ impl WritePlan {
             DiskStep::Sync(Key.with(Suffix::None)),
             DiskStep::SyncDirectory(Key),
         ];
-        // Otherwise a later change has stored its key there.
+        // Remove `authkey.new` only if it has this key. A later change may have stored its own
+        // there.
         if self.is_stored(key) {
             self.steps.push(DiskStep::Remove(Key.with(Suffix::New)));
             steps.push(DiskStep::Remove(Key.with(Suffix::New)));
@@ -177,6 +178,8 @@ impl WritePlan {
 }
 
 impl FileWrite {
+    /// The file whose stamp guards the write, and that log lines name. A side file counts as the
+    /// file that it is beside.
     pub(super) fn target(&self) -> FileKind {
         match self {
             Self::NewKey { .. } | Self::Key(_) => Key,

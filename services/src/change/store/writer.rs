@@ -32,6 +32,7 @@ pub(super) struct FileWriter {
 #[derive(Debug)]
 struct QueuedWrite {
     write: FileWrite,
+    /// The stamp that the target must still have, so that an edit by hand is not overwritten.
     expected: Option<FileStamp>,
     /// The time from its next failure to the attempt after that.
     backoff: Duration,
@@ -149,8 +150,8 @@ impl FileWriter {
         let mut queued = started.queued;
         let write = queued.write.clone();
         let is_replaced = self.waiting.iter().any(|other| other.is_like(&write));
-        // A write may fail after its record. If the file is then copied by hand, it has that
-        // agreement.
+        // Keep the agreements even after an error: a write may fail after the step that records
+        // one. If the file is then copied by hand, it has that agreement.
         self.side_files.agreements = started.side_files.agreements;
         match result {
             Ok(()) => self.side_files.new_key = started.side_files.new_key,

@@ -40,7 +40,7 @@ impl Deadline {
     }
 
     /// Returns the number of the reminder to send, if one is due. `is_owed`: whether the wait is
-    /// for a member now.
+    /// for a member now. A sync also waits for leases to expire, which no reminder may cut short.
     pub(super) fn handle_timeout(&mut self, now: Instant, is_owed: bool) -> Option<u32> {
         self.due.filter(|due| *due <= now)?;
         self.due = Some(now + ANSWER_MAX);
@@ -53,6 +53,7 @@ impl Deadline {
 
     /// A reminder was delivered. Returns whether it ends the wait.
     pub(super) fn handle_reminder(&mut self, number: u32) -> bool {
+        // Each waiting member sends each number. Only its first delivery counts.
         if number != self.delivered + 1 {
             return false;
         }

@@ -113,6 +113,7 @@ impl Roster {
             .voter(nodeid)
             .map(|voter| voter.votes)
             .filter(|votes| *votes > 0);
+        // If its votes do not count, those that an operator has set go before those of the file.
         let votes = adjusted.or(vote_report.given_votes).unwrap_or(listed);
         let listed_device_votes = settings
             .device

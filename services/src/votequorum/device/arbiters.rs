@@ -1,6 +1,9 @@
 //! The arbiters of this node's cluster: which side it claims from them and when, and what their
 //! grants are worth.
 //!
+//! A *claim* here is a request for an arbiter's vote, not a session's claim. Its *side* is the set
+//! of nodes that the vote is for (decision 0019).
+//!
 //! Safety rests on [`protocol::arbiter`] and on [`Arbiters::backing`]. The rest decides which side
 //! wins, and how soon.
 
@@ -66,7 +69,7 @@ struct Contact {
     unanswered: Duration,
     /// The time in the latest claim that was answered on that path.
     answered: Instant,
-    /// How many members were asked to relay a claim.
+    /// Counts the requests to relay a claim, so that the members take turns.
     relays_asked: usize,
     /// When the latest answer arrived, on any path.
     heard_at: Option<Instant>,
@@ -133,6 +136,7 @@ impl Arbiters {
         for contact in &mut self.contacts {
             if contact.credential.take(secret, cluster_name) {
                 contact.unanswered = Duration::ZERO;
+                // That time has passed, so the next `advance` sends a claim.
                 self.send_at = self.sent_at;
             }
         }
@@ -186,6 +190,7 @@ impl Arbiters {
             .count();
         // With several arbiters, each side of a partition can hold some grants and neither a
         // majority. Claiming the empty side releases ours.
+        // That helps only if another side wants them.
         let is_split = self.is_contested && (1..self.majority()).contains(&holding);
         self.split_since = is_split.then(|| self.split_since.unwrap_or(now));
         let next = if self
@@ -232,6 +237,7 @@ impl Arbiters {
         let round_trips = self.contacts.iter().map(|contact| contact.round_trip);
         let first = due - recent - round_trips.max().unwrap_or_default();
         let next = first.max(self.sent_at + RETRY);
+        // This timer also wakes the node for the new claim, so it must not skip `due`.
         if due > self.sent_at {
             next.min(due)
         } else {
@@ -302,6 +308,7 @@ impl Arbiters {
                 continue;
             };
             if let Some(claim) = Claim::open(key, datagram) {
+                // Relaying for another side would help it to take the vote.
                 if self.wanted.contains(&claim.from.node) {
                     contact.transmit(datagram, out);
                 }
@@ -353,7 +360,8 @@ impl Arbiters {
         })
     }
 
-    /// Whether most arbiters answer, on any path.
+    /// Whether most arbiters answer, on any path. `hears` covers relayed answers, but only
+    /// `has_own_path` stays true through a pause of this daemon.
     pub(super) fn is_alive(&self, now: Instant) -> bool {
         self.has_own_path(now) || self.hears(now, SILENCE)
     }
@@ -373,7 +381,8 @@ impl Arbiters {
             >= self.majority()
     }
 
-    /// Whether answers of most arbiters have arrived `within` this time.
+    /// Whether answers of most arbiters have arrived `within` this time. A duplicate arbiter is
+    /// left out, because its grant would not count.
     fn hears(&self, now: Instant, within: Duration) -> bool {
         let is_heard = |contact: &&Contact| {
             now >= contact.duplicate_until
@@ -509,6 +518,7 @@ impl Contact {
         }
         let before = std::mem::replace(&mut self.reported, status);
         let arbiter = *self.addresses.first()?;
+        // A change between two usable states, such as a vote for another side, is no event.
         (status != before && !(answers(status) && answers(before))).then_some(match status.loss() {
             Some(cause) => NodeEvent::ArbiterLost { arbiter, cause },
             None => NodeEvent::ArbiterAnswers { arbiter },

@@ -41,6 +41,7 @@ pub(crate) struct Arbitration {
 /// A member of a ring with quorum respects this node's lease for a while. The default has expired.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 struct Promise {
+    /// The promise lasts for `length` from this time.
     since: Instant,
     /// The length of the lease that the member knew then.
     length: Duration,
@@ -106,6 +107,7 @@ impl Arbitration {
             Some(used) if used.id() == of_file => used,
             // The file has others already, but the change still needs the vote of these.
             Some(used) if used.id() == in_force => used,
+            // Only the file has addresses, so no other arbiters can be newly contacted.
             _ if of_file == 0 => return None,
             used => Arbiters::new(of_file, this, listed, used),
         };
@@ -165,6 +167,8 @@ impl Arbitration {
         }
         let has_new_votes = self.present.is_none();
         let votes = situation.node.vote_state();
+        // The votes of an ended ring still count if its lease can be renewed: a grant has to do
+        // that while the next ring forms.
         if let Some(votes) = votes
             && (situation.is_current || lease.is_backed())
         {
@@ -195,6 +199,7 @@ impl Arbitration {
     /// them up.
     fn choose_side(&mut self, now: Instant, situation: &Situation<'_>, votes: &VoteState) {
         let silence_max = situation.silence_max();
+        // Promises are recorded only while the lease is backed. Otherwise all would seem silent.
         let is_silent = |node| {
             situation.lease.is_backed() && now > self.promise(node).silent_after(silence_max)
         };
@@ -205,6 +210,7 @@ impl Arbitration {
         let present = members
             .clone()
             .filter(|node| *node == self.this || !is_silent(*node));
+        // The same members and votes give the same side.
         if let Some(known) = &self.present
             && known.iter().copied().eq(present.clone())
         {
@@ -219,12 +225,15 @@ impl Arbitration {
         // If the side's own votes do not rule out quorum elsewhere, another may claim, too.
         let is_contested = !side.is_empty() && !of_side(votes, &side).is_decisive();
         let claimed = self.arbiters.claimed();
+        // A side that only grows takes the vote from nobody. An empty claim has held no vote.
         let is_wider = !claimed.is_empty() && side.is_superset(claimed);
         // The nodes that this ring has lost are known to have ended, so nobody else will claim.
+        // That holds only if no member is silent, and the ring is smaller than the last view.
         let is_sole_survivor = situation.is_unrivalled
             && side.len() == votes.members().len()
             && side.len() < situation.view.len();
-        // This node has joined members that have the vote.
+        // This node has joined members that have the vote. The verdict shows that only for the
+        // installed ring, and for the side of all its members.
         let is_granted = situation.is_current
             && votes.verdict().is_quorate()
             && side.len() == votes.members().len();
@@ -238,6 +247,7 @@ impl Arbitration {
         } else if is_sole_survivor {
             Turn::Now
         } else if is_preferred(situation, &side, self.preferred) {
+            // Unlike `Now`, this waits until the node hears the arbiters.
             Turn::After(Duration::ZERO)
         } else {
             Turn::After(TIE_DELAY)

@@ -21,7 +21,7 @@ pub(super) struct LocalDevice {
     announced: Option<Device>,
     /// When the device counts as dead, unless it polls first.
     deadline: Option<Instant>,
-    /// Whether the device was reported to vote for this node.
+    /// Whether the last event of `news` has said that the device votes for this node.
     is_told_to_vote: bool,
     /// Until then, polls may have waited out a long pause of this daemon, or pass on an answer of the
     /// server that has.
@@ -157,6 +157,7 @@ impl LocalDevice {
         self.deadline = None;
         let polled = self.state.polled || is_final;
         let next = Device {
+            // A grant can outlast the arbiters' answers, and only a live device has a vote.
             alive: is_alive || casts,
             polled,
             casts,
@@ -180,7 +181,8 @@ impl LocalDevice {
 
     /// The device has polled.
     pub(super) fn poll(&mut self, now: Instant, casts: bool, timeout: Duration) {
-        // The server may have given that vote to the other side since.
+        // The server may have given that vote to the other side since. So an outdated poll can keep
+        // a valid vote or withdraw it, but not give one.
         let is_outdated = self.outdated_until.is_some_and(|until| now < until);
         let has_vote = self.state.casts && self.deadline.is_some_and(|deadline| now < deadline);
         if is_outdated && casts && !has_vote {
@@ -223,6 +225,7 @@ impl LocalDevice {
     /// The device must vote in the new configuration. `until`: when it counts as dead if it has not
     /// polled.
     pub(super) fn await_poll(&mut self, until: Instant) {
+        // Nobody waits for a dead device, and a poll during the sync has set its own deadline.
         if self.state.alive && !self.state.polled {
             self.deadline = Some(until);
         }

@@ -24,6 +24,7 @@ pub(super) fn of(node: &NodeVotes) -> Stake {
     let halves = |votes: u32| fit(2 * u64::from(votes) / scale);
     // Nodes that have just started win no tie.
     let decides = own.has_had_quorum && voter_set.tie_breaker_node() == Some(own.node);
+    // Not `casts`: a device votes for a new ring only after that has formed.
     let device = if own.device.registered && own.device.alive {
         voter_set.rules().device_votes
     } else {

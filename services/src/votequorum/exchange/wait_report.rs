@@ -29,6 +29,7 @@ impl WaitReport {
             obstacle,
             Some(Obstacle::NotStored(_) | Obstacle::FilesDiffer(_))
         );
+        // Those two get their timer even in a reload, so that a reload that is stuck is reported.
         if node.is_reloading() && !may_pass {
             // What is true now will not be in a moment, and tools wait for the outcome.
             self.is_reloading = true;
@@ -63,7 +64,7 @@ impl WaitReport {
         })
     }
 
-    /// Whether a change is on its way.
+    /// Whether a change is on its way: a reload runs, or an obstacle may still pass by itself.
     pub(crate) fn is_changing(&self) -> bool {
         self.is_reloading || self.due.is_some()
     }
