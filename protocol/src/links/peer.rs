@@ -582,18 +582,14 @@ impl Peer {
         }
     }
 
-    /// The incumbent has not answered. The new incarnation replaces it, provided that it sends from
-    /// a configured address.
+    /// The incumbent has not answered. Its session ends, provided that the new incarnation sends
+    /// from a configured address. The next exchange of hellos starts the new session.
     fn end_contest(&mut self, local: &mut Endpoint) {
-        let Some(Contest { received, after }) = self.session.contest.take() else {
+        let Some(Contest { received, .. }) = self.session.contest.take() else {
             return;
         };
-        if let Some(link_index) = self.link_from(received.source) {
+        if self.link_from(received.source).is_some() {
             self.end_session(local, DownCause::Replaced);
-            // Otherwise the next exchange of hellos starts the session.
-            if received.tests_base_size(local, after) {
-                self.accept(local, link_index, &received, after);
-            }
         }
     }
 

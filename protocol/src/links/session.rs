@@ -226,7 +226,7 @@ impl Session {
             return true;
         };
         // One contest at a time is enough, because a third incarnation soon tries again.
-        // Keep the contender's newest frame: its number starts the replay window if it wins.
+        // Keep the contender's newest frame: a refusal must echo a fresh challenge.
         if last.member == received.member && last.number < received.number {
             *last = received;
         }
@@ -352,7 +352,7 @@ impl ReceivedLinkFrame {
     }
 
     /// Whether both this frame and the packet with the `echoed` challenge had the base size.
-    pub(super) fn tests_base_size(&self, local: &Endpoint, echoed: Challenge) -> bool {
+    fn tests_base_size(&self, local: &Endpoint, echoed: Challenge) -> bool {
         echoed.is_base() && self.bytes >= local.base_bytes(self.source.address)
     }
 
