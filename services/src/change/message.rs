@@ -123,7 +123,7 @@ impl CutLines {
         const ROOM: usize = REFUSAL_BYTES_MAX - 64;
         let mut text = String::new();
         for (index, line) in lines.iter().enumerate() {
-            let line = cut(line, ROOM);
+            let line = cut(line, ROOM - 1);
             if text.len() + line.len() + 1 > ROOM {
                 text += &format!("and {} more lines", lines.len() - index);
                 break;
@@ -298,7 +298,8 @@ mod tests {
             last,
             Some(format!("and {} more lines", 10_000 - told.len()))
         );
-        assert!(encode(&["x".repeat(100_000)]).len() <= REFUSAL_BYTES_MAX);
+        let cut = encode(&["x".repeat(100_000)]).len();
+        assert!((REFUSAL_BYTES_MAX / 2..=REFUSAL_BYTES_MAX).contains(&cut));
     }
 
     #[test]
