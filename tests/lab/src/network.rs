@@ -238,8 +238,20 @@ impl Network {
 
     /// Drops all frames between the two sides.
     pub fn cut(&self, one: &[NodeNumber], other: &[NodeNumber]) {
-        self.cut_one_way(one, other);
-        self.cut_one_way(other, one);
+        self.split(&[one, other]);
+    }
+
+    /// Drops all frames between these parts. It is one change, or a busy host would let the nodes
+    /// see another fault first.
+    pub fn split(&self, parts: &[&[NodeNumber]]) {
+        self.change(|faults| {
+            for (index, part) in parts.iter().enumerate() {
+                for other in parts[..index].concat() {
+                    let both_ways = |&one| [(one, other), (other, one)];
+                    faults.cuts.extend(part.iter().flat_map(both_ways));
+                }
+            }
+        });
     }
 
     /// Drops each frame with this probability from now on.

@@ -430,8 +430,7 @@ fn partition(trial: &mut Trial) {
         sample: (1, "corosync_quorate"),
     };
     let injected = trial.play(&quorum, |cluster| {
-        cluster.network().cut(&[1], &[2, 3]);
-        cluster.network().cut(&[2], &[3]);
+        cluster.network().split(&[&[1], &[2], &[3]]);
         // Until then, two of them may still be one part.
         (1..=3).for_each(|number| wait_metric(cluster, number, "corosync_ring_members 1"));
     });

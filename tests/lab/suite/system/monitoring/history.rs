@@ -95,8 +95,7 @@ pub(crate) fn find_incident(
 
 fn quorum_that_is_lost_is_one_warning_with_its_reason_on_each_node() {
     let mut cluster = cluster();
-    cluster.network().cut(&[1], &[2, 3]);
-    cluster.network().cut(&[2], &[3]);
+    cluster.network().split(&[&[1], &[2], &[3]]);
     for number in 1..=3 {
         cluster.node(number).wait_log("quorum lost: ");
         wait_metric(&cluster, number, "corosync_quorate 0");
