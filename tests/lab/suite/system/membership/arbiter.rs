@@ -134,6 +134,8 @@ fn the_preferred_node_wins_a_cut_and_by_default_the_lowest() {
         let next = Arbiter::start(&pair.cluster, PORT);
         next.add_to(&pair.cluster, &["--replace", &address, "--prefer", "node2"]);
         wait_log(&next, "nodes=[1, 2]");
+        // The sum of the votes does not tell the new arbiter from the old one.
+        (1..=2).for_each(|number| wait_list(&pair, number, &["votes"]));
         pair.wait_votes(3);
         failovers.push(pair.fail_over(Fault::Cut, 2));
         wait_log(&next, "nodes=[2]");

@@ -113,6 +113,7 @@ impl Trial {
 
 fn the_first_lines_of_the_history_name_cause_and_node_of_each_fault_and_a_metric_moves() {
     let mut trial = Trial::new();
+    pause(&mut trial);
     network(&mut trial);
     machines(&mut trial);
     outsiders(&mut trial);
@@ -122,6 +123,21 @@ fn the_first_lines_of_the_history_name_cause_and_node_of_each_fault_and_a_metric
         "{0} of {0} faults are named, and each has moved its metric",
         trial.faults
     );
+}
+
+/// It comes first, because the history would join it with an earlier pause of the whole host.
+fn pause(trial: &mut Trial) {
+    let pause = Fault {
+        name: "a machine is paused",
+        words: &["ode 3 (node3) was not scheduled for"],
+        sample: (3, "corosync_pauses_total"),
+    };
+    trial.play(&pause, |cluster| {
+        cluster.node_mut(3).pause();
+        wait_metric(cluster, 1, "corosync_ring_member{node=\"3\"} 0");
+        cluster.node_mut(3).resume();
+    });
+    trial.wait_whole(NODES);
 }
 
 /// Cables, switches and addresses.
@@ -180,12 +196,22 @@ fn network(trial: &mut Trial) {
         ),
     };
     trial.play(&one_way, |cluster| {
+        // The packet loss before may have caused such events, too.
+        let events = [(2, 1, "one_way"), (2, 3, "one_way"), (1, 2, "silent")];
+        let time = |(at, node, cause): (NodeNumber, NodeNumber, &str)| {
+            let labels = format!("kind=\"peer_down\",node=\"{node}\",cause=\"{cause}\"");
+            value(
+                cluster,
+                at,
+                &format!("corosync_last_event_timestamp_seconds{{{labels}}}"),
+            )
+        };
+        let before = events.map(time);
         cluster.network().cut_one_way(&[2], &[1, 3, 4]);
-        wait_metric(
-            cluster,
-            2,
-            "corosync_last_event_timestamp_seconds{kind=\"peer_down\",node=\"1\",cause=\"one_way\"} ",
-        );
+        for (event, before) in events.into_iter().zip(before) {
+            let has_come = eventually(HANG, || (time(event) != before).then_some(()));
+            assert!(has_come.is_some(), "no event {event:?}");
+        }
         cluster.network().heal();
     });
     trial.wait_whole(NODES);
@@ -227,18 +253,6 @@ fn network(trial: &mut Trial) {
 
 /// Daemons, disks and files.
 fn machines(trial: &mut Trial) {
-    let pause = Fault {
-        name: "a machine is paused",
-        words: &["ode 3 (node3) was not scheduled for"],
-        sample: (3, "corosync_pauses_total"),
-    };
-    trial.play(&pause, |cluster| {
-        cluster.node_mut(3).pause();
-        wait_metric(cluster, 1, "corosync_ring_member{node=\"3\"} 0");
-        cluster.node_mut(3).resume();
-    });
-    trial.wait_whole(NODES);
-
     let killed = Fault {
         name: "a daemon is killed",
         words: &["orosync on node 2 (node2) crashed"],
