@@ -213,6 +213,8 @@ const CMAPCTL: &str = "/usr/sbin/corosync-cmapctl";
 fn ours() -> Spec {
     Spec {
         flavour: Flavour::Ours,
+        // A busy host must not break the ring, whose changes the keys count.
+        token_ms: Some(10_000),
         ..Spec::default()
     }
 }

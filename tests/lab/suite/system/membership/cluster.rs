@@ -134,7 +134,11 @@ fn a_daemon_that_is_told_to_stop_leaves_at_once() {
 }
 
 fn a_partition_makes_two_rings_and_healing_makes_one() {
-    let cluster = Cluster::start(Spec::default());
+    // The token timeout is long, so that only the cut breaks the ring.
+    let cluster = Cluster::start(Spec {
+        token_ms: Some(5000),
+        ..Spec::default()
+    });
     let mut clients = cluster.clients(&ClientOptions::default());
     for client in &mut clients {
         client.command("send 3000");
