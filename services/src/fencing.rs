@@ -17,6 +17,7 @@
 
 mod evictions;
 mod fencer_delay;
+mod view_deadline;
 
 use std::time::Duration;
 
@@ -24,9 +25,9 @@ use api::FencingMode;
 use bytes::Bytes;
 use ipc::message::ClientId;
 use protocol::{Instant, Member, NodeId, mutant};
-use votes::lease::{QuorumLease, RingWatch, with_margin};
+use votes::lease::{QuorumLease, RingWatch};
 
-use self::{evictions::Evictions, fencer_delay::FencerDelay};
+use self::{evictions::Evictions, fencer_delay::FencerDelay, view_deadline::ViewDeadline};
 use crate::{
     cfg::Cfg,
     cpg::Cpg,
@@ -47,10 +48,6 @@ const STRAGGLER_WAIT: Duration = Duration::from_secs(4);
 /// Pacemaker needs about 2 s to start. It may not start at all.
 const CONTROLLER_WAIT: Duration = Duration::from_secs(5);
 
-/// A minority's view may come this much later than the majority's. The [`fencer_delay`] makes up
-/// for that.
-const VIEW_LAG_MAX: Duration = Duration::from_millis(1_500);
-
 /// One node's part in these rules.
 #[derive(Debug)]
 pub(crate) struct Fencing {
@@ -60,8 +57,7 @@ pub(crate) struct Fencing {
     evictions: Evictions,
     /// `None` once the token or a new view has shown what the others did meanwhile.
     pause: Option<Pause>,
-    /// The lease has expired, and a ring that forms after this time is too late for sbd.
-    ring_due: Option<Instant>,
+    deadline: ViewDeadline,
     fencer_delay: FencerDelay,
     /// The shutdown trackers when a controller was last seen. One is Pacemaker's main process.
     controller_parents: Vec<ClientId>,
@@ -85,7 +81,7 @@ impl Fencing {
             sbd_has_disk: false,
             evictions: Evictions::default(),
             pause: None,
-            ring_due: None,
+            deadline: ViewDeadline::default(),
             fencer_delay: FencerDelay::default(),
             controller_parents: Vec::new(),
             silent_until: None,
@@ -189,7 +185,7 @@ impl Fencing {
     /// node of the last view with quorum, the fencer's delay starts.
     pub(crate) fn activate(&mut self, now: Instant, members: &[Member], cpg: &Cpg) {
         self.pause = None;
-        self.ring_due = None;
+        self.deadline = ViewDeadline::default();
         if mutant!(FencerNotDelayed) {
             return;
         }
@@ -271,16 +267,14 @@ impl Fencing {
         });
     }
 
-    /// The others may evict this node as soon as its lease and the margin for their clocks are over.
-    pub(crate) fn follow_lease(&mut self, now: Instant, lease: &QuorumLease) {
-        if lease.awaits_token() {
-            let margin = with_margin(lease.length()) - lease.length();
-            self.ring_due.get_or_insert(now + margin + VIEW_LAG_MAX);
-        } else {
-            // A ring that came too late stays so until clients get its view. If the lease is held
-            // again, this node has quorum, and was not evicted.
-            self.ring_due.take_if(|due| now < *due || lease.is_held());
-        }
+    /// See [`ViewDeadline::follow`].
+    pub(crate) fn follow_lease(&mut self, now: Instant, lease: &QuorumLease, is_counted: bool) {
+        self.deadline.follow(now, lease, is_counted);
+    }
+
+    /// The daemon was not scheduled for a while, which need not have been a [pause](Self::handle_pause).
+    pub(crate) fn handle_delay(&mut self) {
+        self.deadline.resume();
     }
 
     /// Whether sbd must get no sign of life: no answer, and no view without quorum.
@@ -292,7 +286,7 @@ impl Fencing {
         if mutant!(SbdReassuredAfterPause) {
             return false;
         }
-        let due = earlier(self.pause.map(|pause| pause.eviction), self.ring_due);
+        let due = earlier(self.pause.map(|pause| pause.eviction), self.deadline.due());
         due.is_some_and(|due| due <= now) && self.relies_on_reset(mode)
     }
 }

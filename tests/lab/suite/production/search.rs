@@ -38,6 +38,7 @@ pub(super) fn tests() -> Vec<Test> {
         [MACHINES, DISKS] a_common_pause_costs_no_node_under_sbd_with_a_disk,
         [MACHINES, DISKS] a_common_pause_costs_no_node_under_power_fencing,
         [MACHINES, DISKS] a_stalled_daemon_that_stays_cut_off_is_reset_in_time,
+        [MACHINES, DISKS] a_daemon_that_stalls_after_a_cut_is_reset_in_time,
         [MACHINES, DISKS] a_frozen_machine_that_stays_cut_off_is_reset_in_time,
         [MACHINES, DISKS] a_pacemaker_that_is_killed_and_restarted_gives_no_second_writer,
         [MACHINES, DISKS] a_respawned_controller_gives_no_second_writer,
@@ -94,6 +95,15 @@ fn a_common_pause_costs_no_node_under_power_fencing() {
 
 fn a_stalled_daemon_that_stays_cut_off_is_reset_in_time() {
     pause_and_cut("stall");
+}
+
+/// Its lease expires during the stall.
+fn a_daemon_that_stalls_after_a_cut_is_reset_in_time() {
+    let rounds = [
+        "db:1 cut:1:30:0 stall:1:5:6.3",
+        "db:2 cut:2:30:0 stall:2:6.8:4",
+    ];
+    assert_kept(&[play("migrated sbd three", &rounds)]);
 }
 
 fn a_frozen_machine_that_stays_cut_off_is_reset_in_time() {

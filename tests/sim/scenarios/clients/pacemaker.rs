@@ -22,6 +22,11 @@ fn a_second_node_of_a_minority_fails() {
 }
 
 #[test]
+fn a_daemon_that_is_cut_off_pauses_around_its_eviction() {
+    plans::a_daemon_that_is_cut_off_pauses_around_its_eviction();
+}
+
+#[test]
 fn a_node_stays_cut_off() {
     plans::a_node_stays_cut_off();
 }

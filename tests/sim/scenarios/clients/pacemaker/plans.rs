@@ -48,6 +48,16 @@ pub(crate) fn a_daemon_is_paused_and_stays_cut_off() {
     play(PAIR_WITH_SHORT_SBD, "stall:1:5.4:0 cut:1:30:0");
 }
 
+/// The others have been waiting since the cut, and the lease expires unnoticed.
+pub(crate) fn a_daemon_that_is_cut_off_pauses_around_its_eviction() {
+    for stall in ["6.8:4", "3.4:6.5", "3.4:7.2", "6.8:7.5", "6.8:8.1"] {
+        for cluster in [SHORT_SBD, PAIR_WITH_SHORT_SBD] {
+            play(cluster, &format!("cut:1:30:0 stall:1:{stall}"));
+        }
+    }
+    play(FIVE_WITH_SHORT_SBD, "split:1:30:0 stall:1:3.4:9.5");
+}
+
 /// Node 1 waits another round for node 2, while the majority has evicted both.
 pub(crate) fn a_second_node_of_a_minority_fails() {
     for second in ["crash:2:1:8.8", "power:2:30:7", "stall:2:20:6"] {
