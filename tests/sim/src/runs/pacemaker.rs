@@ -100,6 +100,12 @@ impl Round {
                 ..first
             };
             faults = (0..nodes).map(pause).collect();
+        } else if let [first, second] = &mut faults[..]
+            && dice.chance(300)
+        {
+            // A sick node often has two faults. The first one stays, so only a reset ends it in time.
+            second.node = first.node;
+            first.lasts *= 3;
         }
         Self {
             seed,
