@@ -3,14 +3,19 @@
 //!
 //! dlm_controld relies on each of these rules:
 //!
-//! 1. Each view comes in all services with the same ring id, and none skips one.
+//! 1. Each view comes in all services with the same ring id, and none skips one. cpg may fall
+//!    behind only from a view whose ring has already ended: its events then wait behind that ring's
+//!    last messages (decision 0031).
 //! 2. A member whose incarnation has ended is named as having left, even if the node is in the next
 //!    view again.
 //! 3. No group has a member on a node that the quorum service has not named.
 //! 4. Of two nodes that merge, at most one had quorum without a gap. Otherwise each would kill the
 //!    other.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
 
 use ipc::message::{Event, RingId, cpg, quorum, votequorum};
 use protocol::Member;
@@ -30,6 +35,10 @@ pub struct Views {
     quorum: Option<(RingId, bool)>,
     votequorum: Option<RingId>,
     cpg: Option<RingId>,
+    /// The views before the listed one that cpg has yet to name, oldest first, with their members.
+    cpg_owes: VecDeque<(RingId, Arc<[u32]>)>,
+    /// The last view of cpg was one of those.
+    is_cpg_late: bool,
 }
 
 /// For the sequence number and representative of each ring: pairs of a node that had quorum until
@@ -90,7 +99,12 @@ impl Views {
                 let Some((last, former, former_incarnations)) = before else {
                     return Ok(());
                 };
-                let told = [self.quorum.map(|(ring, _)| ring), self.cpg];
+                let mut told = [self.quorum.map(|(ring, _)| ring), self.cpg];
+                // The incarnations of a ring of several are unknown only if it had ended.
+                let had_ended = former_incarnations.is_empty() && former.len() > 1;
+                if had_ended && told[1].take().is_some_and(|ring| ring != last) {
+                    self.cpg_owes.push_back((last, Arc::clone(&former)));
+                }
                 if told.iter().flatten().any(|ring| *ring != last) {
                     return Err(format!(
                         "{last:?} was skipped: quorum and cpg have {told:?}"
@@ -151,17 +165,25 @@ impl Views {
             Event::Cpg(cpg::Event::TotemConfigurationChange { ring, .. })
                 if self.listed.is_some() =>
             {
-                self.cpg = Some(*ring);
-                if self.quorum.map(|(ring, _)| ring) != Some(*ring) {
-                    return Err(format!("cpg names {ring:?}, quorum {:?}", self.quorum));
+                // Each client gets the event.
+                let is_repeated = self.cpg.replace(*ring) == Some(*ring) && self.is_cpg_late;
+                let owed = if is_repeated {
+                    None
+                } else {
+                    self.cpg_owes.pop_front()
+                };
+                self.is_cpg_late = is_repeated || owed.is_some();
+                let next = owed
+                    .map(|(ring, _)| ring)
+                    .or(self.quorum.map(|(ring, _)| ring));
+                if !is_repeated && next != Some(*ring) {
+                    return Err(format!("cpg names {ring:?}, quorum {next:?}"));
                 }
             }
             Event::Cpg(cpg::Event::ConfigurationChange { joined, .. }) => {
-                let is_unnamed = |node| {
-                    self.listed
-                        .as_ref()
-                        .is_some_and(|(_, named, _)| !named.contains(&node))
-                };
+                let owed = self.cpg_owes.front().map(|(_, named)| named);
+                let named = owed.or(self.listed.as_ref().map(|(_, named, _)| named));
+                let is_unnamed = |node| named.is_some_and(|named| !named.contains(&node));
                 if joined.iter().any(|process| is_unnamed(process.nodeid)) {
                     return Err(format!(
                         "{joined:?} joined a group, but quorum has named {:?}",
@@ -177,5 +199,6 @@ impl Views {
     /// A cpg client has gone, and perhaps the last one.
     pub fn forget_cpg(&mut self) {
         self.cpg = None;
+        self.cpg_owes.clear();
     }
 }
