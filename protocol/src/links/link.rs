@@ -56,6 +56,8 @@ pub(super) struct Link {
     /// administrators.
     heard: Option<Instant>,
     pub(super) port_closed_at: Option<Instant>,
+    /// When the last challenge was issued that the peer has echoed. Also for administrators.
+    answered: Option<Instant>,
 }
 
 /// What a link must know about its peer.
@@ -100,6 +102,7 @@ impl Link {
             mtu_found: None,
             since: now,
             heard: None,
+            answered: None,
             port_closed_at: None,
         }
     }
@@ -469,6 +472,7 @@ impl Link {
             return;
         };
         health.on_frame(frame.challenge, proof);
+        self.answered = Some(health.echoed().issued());
         // Only a pong answers one particular ping at once. Other frames repeat an earlier echo.
         if let Kind::Pong(_) = frame.kind
             && let Some(echoed) = proof.echoed()
@@ -597,6 +601,7 @@ impl Link {
             is_in_use,
             since: self.since,
             heard: self.heard,
+            answered: self.answered,
             is_lossy: self.estimator.is_lossy(),
             refused: self.port_closed_at,
             srtt: self.health.as_ref().and_then(Health::rtt),

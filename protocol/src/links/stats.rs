@@ -251,6 +251,8 @@ pub struct LinkStatus {
     /// When the last authentic datagram arrived, with or without a session. Without one, it may
     /// have been replayed.
     pub heard: Option<Instant>,
+    /// When the last datagram was sent that the peer has answered while the link was connected.
+    pub answered: Option<Instant>,
     /// It has been losing packets for several seconds.
     pub is_lossy: bool,
     /// When the peer's machine last answered a datagram of this node with "port unreachable".

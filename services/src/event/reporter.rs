@@ -166,6 +166,14 @@ impl Reporter {
                 // A machine that shuts down answers "port unreachable" only for a moment.
                 let refused = to(node).filter_map(|link| link.refused).max();
                 let is_refused = refused.is_some_and(|at| now.since(at) <= HELLO_MAX);
+                let last_sign = match causes::peer_loss(cause) {
+                    PeerLoss::OneWay => to(node).filter_map(|link| link.answered).max(),
+                    PeerLoss::Silent => to(node).filter_map(|link| link.heard).max(),
+                    PeerLoss::Unreachable if !is_refused => {
+                        to(node).filter_map(|link| link.heard).max()
+                    }
+                    _ => None,
+                };
                 let cause = match causes::peer_loss(cause) {
                     PeerLoss::Unreachable if !is_refused => PeerLoss::Silent,
                     // Under heavy packet loss, the timeout for large packets may run out first by
@@ -188,15 +196,14 @@ impl Reporter {
                     cause,
                     PeerLoss::Crashed | PeerLoss::Restarted | PeerLoss::Reconfigured
                 );
-                let heard = to(node).filter_map(|link| link.heard).max();
                 Some(NodeEvent::PeerDown {
                     peer: node.get(),
                     cause,
                     waited: if is_sudden {
                         Duration::ZERO
-                    } else if let (PeerLoss::Silent, Some(heard)) = (cause, heard) {
+                    } else if let Some(last_sign) = last_sign {
                         // It may have shared the wait for a node that fell silent before it.
-                        links.peer_timeout().min(now.since(heard))
+                        links.peer_timeout().min(now.since(last_sign))
                     } else {
                         links.peer_timeout()
                     },

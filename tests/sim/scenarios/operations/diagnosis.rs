@@ -22,6 +22,12 @@ fn random_incidents_get_their_true_cause_and_nothing_false() {
 }
 
 #[test]
+fn a_one_way_cut_is_not_dated_from_an_earlier_pause() {
+    let seed = 87_908_200_006;
+    assert_eq!(play(seed..seed + 1, &diagnose).false_statements, [""; 0]);
+}
+
+#[test]
 fn a_dead_unused_link_is_a_finding_within_seconds() {
     for (nodes, limit) in [(2, 3_000), (3, 4_000), (5, 6_000)] {
         let paths = (2..=nodes)
