@@ -105,6 +105,11 @@ fn cause(timeline: &Timeline<'_>, groups: &[Group<'_>], span: &Span<'_>) -> Opti
             continue;
         }
         for it in &group.symptoms {
+            // What the next daemon has met is no cause of what the last one had recorded.
+            if span.is_cut_short && span.end < End::At(it.start) && it.cause.class() != Class::Exit
+            {
+                continue;
+            }
             // The end of a daemon that nobody has seen may have come after the span began.
             if !it.is_vague && it.covers(row.at, timeline.settling()) {
                 let is_there = !is_ring || it.involves(about) || it.involves(row.node);

@@ -28,6 +28,12 @@ fn a_one_way_cut_is_not_dated_from_an_earlier_pause() {
 }
 
 #[test]
+fn a_wrong_key_is_not_blamed_for_the_ring_before_its_restart() {
+    let seed = 87_908_200_275;
+    assert_eq!(play(seed..seed + 1, &diagnose).false_statements, [""; 0]);
+}
+
+#[test]
 fn a_dead_unused_link_is_a_finding_within_seconds() {
     for (nodes, limit) in [(2, 3_000), (3, 4_000), (5, 6_000)] {
         let paths = (2..=nodes)
