@@ -589,6 +589,7 @@ impl Sessions {
             return;
         }
         // Only a member that ignores its quota can reach this, even with absent holders.
+        // A member reports fewer bytes of absent holders than its own quota, so twice is enough.
         let claims_max = 2 * self.members.len() * quota::NODE_BYTES_MAX / ClaimTerms::FIXED_BYTES;
         if self.table.len() >= claims_max {
             return;
