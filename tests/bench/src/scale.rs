@@ -235,10 +235,10 @@ impl Testbed {
         let sent = self.sent();
         // Debian's corosync knows only this one of the commands.
         let (program, arguments) = match self.setup {
-            Setup::Corosync if command == "reload" => ("corosync-cfgtool", "-R"),
-            _ => ("corosyncctl", command),
+            Setup::Corosync if command == "reload" => ("/usr/sbin/corosync-cfgtool".into(), "-R"),
+            _ => (sandbox::program("corosyncctl"), command),
         };
-        let mut tool = self.cluster.command(1, sandbox::program(program));
+        let mut tool = self.cluster.command(1, program);
         let mut tool = tool
             .args(arguments.split(' '))
             .stdout(std::io::stderr())
