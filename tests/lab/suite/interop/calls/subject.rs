@@ -47,15 +47,10 @@ impl Subject {
 
     /// Returns what the processes have observed after each call, and undoes what the calls changed.
     pub(super) fn play(&mut self, calls: &[Call]) -> Vec<Vec<String>> {
-        self.pids.clear();
-        for process in &mut self.processes {
-            process.say("reset");
-            self.pids.push(process.process().pid());
-        }
-        self.settle_all();
-        self.pass_barriers(0);
-        self.pass_barriers(2);
+        self.close_handles();
         let observed = calls.iter().map(|call| self.make(call)).collect();
+        // corosync keeps a deleted key while an iteration is at it.
+        self.close_handles();
         for (changed_by, text) in CLEANUP {
             if calls.iter().any(|call| call.text.starts_with(changed_by)) {
                 for process in [0, 2] {
@@ -68,6 +63,17 @@ impl Subject {
             }
         }
         observed
+    }
+
+    fn close_handles(&mut self) {
+        self.pids.clear();
+        for process in &mut self.processes {
+            process.say("reset");
+            self.pids.push(process.process().pid());
+        }
+        self.settle_all();
+        self.pass_barriers(0);
+        self.pass_barriers(2);
     }
 
     fn spawn(&mut self, node: NodeNumber) -> Program {
