@@ -54,15 +54,15 @@ const STAGGER_MAX: Duration = Duration::from_secs(3);
 const RECOVERY_MAX: Duration = Duration::from_secs(120);
 
 impl Round {
-    /// The round of a seed. Its remainders choose the cluster: by 4 the number of nodes, by 5 the
+    /// The round of a seed. Its remainders choose the cluster: by 8 the number of nodes, by 5 the
     /// fencing, and by 3 a new or a migrated file.
     pub fn draw(seed: u64) -> Self {
         let mut dice = Rng::new(seed);
-        let nodes = [3, 3, 5, 2][(seed % 4) as usize];
+        let nodes = [3, 3, 5, 2, 3, 3, 5, 4][(seed % 8) as usize];
         let watchdog = [Some(5), Some(15), None, Some(5), Some(15)][(seed % 5) as usize]
             .map(Duration::from_secs);
         let mut options = arbitration::options(nodes, &[0]);
-        if nodes > 2 {
+        if nodes % 2 == 1 {
             options.quorum = Some(votes::Options::default());
             options.arbiters.clear();
         }
