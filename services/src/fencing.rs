@@ -27,6 +27,7 @@ use ipc::message::ClientId;
 use protocol::{Instant, Member, NodeId, mutant};
 use votes::lease::{QuorumLease, RingWatch};
 
+pub(crate) use self::view_deadline::ViewProgress;
 use self::{evictions::Evictions, fencer_delay::FencerDelay, view_deadline::ViewDeadline};
 use crate::{
     cfg::Cfg,
@@ -268,13 +269,8 @@ impl Fencing {
     }
 
     /// See [`ViewDeadline::follow`].
-    pub(crate) fn follow_lease(&mut self, now: Instant, lease: &QuorumLease, is_counted: bool) {
-        self.deadline.follow(now, lease, is_counted);
-    }
-
-    /// The daemon was not scheduled for a while, which need not have been a [pause](Self::handle_pause).
-    pub(crate) fn handle_delay(&mut self) {
-        self.deadline.resume();
+    pub(crate) fn follow_lease(&mut self, now: Instant, lease: &QuorumLease, view: ViewProgress) {
+        self.deadline.follow(now, lease, view);
     }
 
     /// Whether sbd must get no sign of life: no answer, and no view without quorum.

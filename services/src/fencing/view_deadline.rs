@@ -1,64 +1,67 @@
 //! When a view without quorum comes too late for diskless sbd.
 //!
 //! The others may evict this node as soon as its lease and the margin for their clocks are over. So
-//! the deadline counts from the end of the lease, however late this node notices that.
+//! the deadline counts from the end of the lease, however late this node notices that. Only a ring
+//! that runs, and waits for a quorum device or for leases, postpones it: the other side waits, too.
 
 use std::time::Duration;
 
 use protocol::Instant;
-use votes::lease::{QuorumLease, with_margin};
+use votes::lease::{QuorumLease, RingWatch, with_margin};
 
 /// A minority's view may come this much later than the majority's. The
 /// [fencer's delay](super::fencer_delay) makes up for that.
 const VIEW_LAG_MAX: Duration = Duration::from_millis(1_500);
 
+/// How far the view of the installed ring has come.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ViewProgress {
+    /// The members exchange their votes.
+    Syncing,
+    /// The votes are counted, and the view waits for a quorum device or for leases.
+    Held(RingWatch),
+    /// Clients have it.
+    Announced,
+}
+
 /// The deadline for the next view.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) enum ViewDeadline {
-    /// There is no lease that could expire.
-    #[default]
-    None,
-    /// The lease is held. Unless it is renewed, a view is due at this time.
-    Leased(Instant),
-    /// The lease has expired without the token. The view is due at this time.
-    Due(Instant),
-    /// The next ring's votes were counted before this time. Its view now waits for a quorum device
-    /// or for leases, as that of the other side would.
-    Suspended(Instant),
+pub(super) struct ViewDeadline {
+    /// `None`: no lease can expire, and none has since the last verdict.
+    due: Option<Instant>,
 }
 
 impl ViewDeadline {
-    /// `is_counted`: the votes of the installed ring have been counted.
-    pub(super) fn follow(&mut self, now: Instant, lease: &QuorumLease, is_counted: bool) {
+    /// Follows each input of the node.
+    pub(super) fn follow(&mut self, now: Instant, lease: &QuorumLease, view: ViewProgress) {
         let grace = with_margin(lease.length()) - lease.length() + VIEW_LAG_MAX;
-        // Otherwise a verdict has ended the lease, or the arbiters' vote has run out.
-        let awaits_ring = lease.awaits_token() || !is_counted;
-        *self = match *self {
+        if lease.is_held() {
             // This node has quorum, so it was not evicted.
-            _ if lease.is_held() => lease
-                .poll_timeout()
-                .map_or(Self::None, |end| Self::Leased(end + grace)),
-            Self::Leased(due) if awaits_ring => Self::Due(due.min(now + grace)),
-            Self::Leased(_) => Self::None,
-            // A ring with enough votes has ended before it granted a lease.
-            Self::None | Self::Suspended(_) if lease.awaits_token() => Self::Due(now + grace),
-            Self::Due(due) if !awaits_ring && now < due => Self::Suspended(due),
-            unchanged => unchanged,
+            self.due = lease.poll_timeout().map(|end| end + grace);
+            return;
+        }
+        if lease.awaits_token() {
+            // A ring with enough votes can end before it has granted a lease.
+            self.due.get_or_insert(now + grace);
+            return;
+        }
+        // A deadline that was missed stays so until clients get a view.
+        let Some(due) = self.due.filter(|due| now < *due) else {
+            return;
         };
-    }
-
-    /// This daemon has not run for a while, in which the other side may have got its view.
-    pub(super) fn resume(&mut self) {
-        if let Self::Suspended(due) = *self {
-            *self = Self::Due(due);
+        match view {
+            ViewProgress::Held(ring) if ring.operational => {
+                // A ring of one has no token, and runs whenever this node does.
+                let ran_at = ring.visits.map_or(now, |visits| visits.last);
+                self.due = Some(due.max(ran_at + VIEW_LAG_MAX));
+            }
+            // A verdict has ended the lease, and clients were told in time.
+            ViewProgress::Announced => self.due = None,
+            ViewProgress::Syncing | ViewProgress::Held(_) => {}
         }
     }
 
     pub(super) fn due(self) -> Option<Instant> {
-        match self {
-            // After a pause, sbd may ask before the lease is found to have expired.
-            Self::Leased(due) | Self::Due(due) => Some(due),
-            Self::None | Self::Suspended(_) => None,
-        }
+        self.due
     }
 }

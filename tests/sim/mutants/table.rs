@@ -37,6 +37,7 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::FencerNotDelayed => scenario!(a_node_stays_cut_off),
         M::SbdReassuredAfterPause => scenario!(
             a_second_node_of_a_minority_fails,
+            the_losing_half_fails_while_it_waits_for_the_arbiter,
             a_daemon_that_is_cut_off_pauses_around_its_eviction,
             a_daemon_is_paused_and_stays_cut_off
         ),

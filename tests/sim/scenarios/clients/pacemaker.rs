@@ -27,6 +27,11 @@ fn a_daemon_that_is_cut_off_pauses_around_its_eviction() {
 }
 
 #[test]
+fn the_losing_half_fails_while_it_waits_for_the_arbiter() {
+    plans::the_losing_half_fails_while_it_waits_for_the_arbiter();
+}
+
+#[test]
 fn a_node_stays_cut_off() {
     plans::a_node_stays_cut_off();
 }

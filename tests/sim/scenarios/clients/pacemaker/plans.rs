@@ -15,6 +15,7 @@ const SHORT_SBD: u64 = 5;
 const LONG_SBD: u64 = 1;
 const NO_FENCING: u64 = 17;
 const PAIR_WITH_SHORT_SBD: u64 = 83;
+const FOUR_WITH_SHORT_SBD: u64 = 15;
 const FIVE_WITH_SHORT_SBD: u64 = 10;
 
 fn play(cluster: u64, faults: &str) -> RoundResult {
@@ -56,6 +57,22 @@ pub(crate) fn a_daemon_that_is_cut_off_pauses_around_its_eviction() {
         }
     }
     play(FIVE_WITH_SHORT_SBD, "split:1:30:0 stall:1:3.4:9.5");
+}
+
+/// Its ring has formed in time, but its view would come late.
+pub(crate) fn the_losing_half_fails_while_it_waits_for_the_arbiter() {
+    for start in [6.0, 6.2, 6.4] {
+        play(
+            PAIR_WITH_SHORT_SBD,
+            &format!("cut:2:30:0 stall:2:4:{start}"),
+        );
+    }
+    for start in [8.2, 8.4, 8.6] {
+        play(
+            FOUR_WITH_SHORT_SBD,
+            &format!("split:3:40:0 power:3:40:{start}"),
+        );
+    }
 }
 
 /// Node 1 waits another round for node 2, while the majority has evicted both.
