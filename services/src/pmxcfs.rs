@@ -235,8 +235,9 @@ impl Pmxcfs {
             return self.has_incumbents(votes, |node| completion.has_stayed(node));
         }
         // With the vote of a quorum device, either half of a merged ring has enough votes. The old
-        // lease (see `follow_lease`) shows that this half has had that vote all along, unless a node that has
-        // joined had quorum when this one had none. If none has joined, there is no other half.
+        // lease (see `follow_lease`) shows that this half has had that vote all along, unless a
+        // node that has joined had quorum when this one had none. If none has joined, there is no
+        // other half.
         let members = votes.members().iter().map(|member| member.node);
         let mut joined = members.filter(|node| !completion.has_stayed(*node));
         side.is_decisive() || joined.all(|node| self.has_lease && !exchange.is_incumbent(node))
