@@ -248,8 +248,9 @@ impl QualityEstimator {
                 self.seen = Some(tally.sent);
                 self.from.count(ahead.saturating_sub(1), ahead.min(1));
             }
-            // The frame was overtaken by a later one, and therefore counted as lost.
-            Some(_) => self.from.find(),
+            // The frame was overtaken by a later one, and therefore counted as lost. Its report
+            // is out of date.
+            Some(_) => return self.from.find(),
         }
         // The peer's session has just begun, and it has received no frame yet.
         if tally.seen == 0 {
@@ -261,14 +262,16 @@ impl QualityEstimator {
         if let Some(before) = self.reported {
             let numbered = tally.seen.wrapping_sub(before.seen);
             let came = tally.received.wrapping_sub(before.received);
-            // The difference is negative: this report was overtaken by a later one.
+            // The difference is negative: after a pause, the peer began with an overtaken frame.
             if numbered > u32::MAX / 2 {
                 return;
             }
-            self.to.count(numbered.saturating_sub(came), came);
+            self.to
+                .count(numbered.saturating_sub(came), came.min(numbered));
             // More arrivals than new numbers: frames that counted as lost were only reordered.
-            let found = came.saturating_sub(numbered).min(LOST_MAX);
-            self.to.recovery.add(LOST_RELAPSES * found, RECOVERY_LIMIT);
+            for _ in 0..came.saturating_sub(numbered).min(LOST_MAX) {
+                self.to.find();
+            }
         }
         self.reported = Some(tally);
     }
@@ -304,6 +307,7 @@ impl QualityEstimator {
         let next = self.evaluate_probation(now, found);
         (std::mem::replace(&mut self.quality, next) != next).then_some(next)
     }
+
     /// Puts the link on probation. If it is already, its recovery starts again.
     fn begin_probation(&mut self, now: Instant) {
         if self.probation.is_none() {
@@ -609,6 +613,8 @@ mod tests {
         for _ in 0..1_000 {
             let [first, second] = [one.number(), one.number()];
             other.on_frame(second);
+            // This report counts the first frame as missing.
+            one.on_frame(other.number());
             other.on_frame(first);
             one.on_frame(other.number());
         }
