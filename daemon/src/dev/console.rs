@@ -151,9 +151,9 @@ impl Console {
 
     fn command(&self) -> String {
         if self.name == DEFAULT_NAME {
-            "corosync dev".to_owned()
+            dev_command()
         } else {
-            format!("corosync dev --name {}", self.name)
+            format!("{} --name {}", dev_command(), self.name)
         }
     }
 
@@ -181,6 +181,14 @@ Ctrl-C stops the cluster and removes its files.",
             status = describe(snapshot),
         )
     }
+}
+
+/// `corosync dev` for a shell. After `cargo run`, the name alone is not on the path, or is the
+/// distribution's daemon.
+pub(super) fn dev_command() -> String {
+    let program = std::env::current_exe().unwrap_or_else(|_| "corosync".into());
+    let quoted = program.display().to_string().replace('\'', r"'\''");
+    format!("'{quoted}' dev")
 }
 
 /// Parses a command as it is typed at the prompt.

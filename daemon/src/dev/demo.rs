@@ -10,7 +10,7 @@ use anstyle::{AnsiColor, Style};
 
 use super::{
     cluster::TieRule,
-    console::{Console, parse_line},
+    console::{Console, dev_command, parse_line},
     control::Action,
     say,
     supervisor::{End, Supervisor},
@@ -38,14 +38,10 @@ pub(super) fn run(nodes: u8) -> io::Result<()> {
         }
         Ok(quit) => {
             supervisor.close(quit);
-            // After `cargo run`, the name alone is not on the path, or is the distribution's daemon.
-            let program = std::env::current_exe()?
-                .display()
-                .to_string()
-                .replace('\'', r"'\''");
             say(format_args!(
-                "Done in {:.1?}. To type such commands yourself, run:\n'{program}' dev",
-                start.elapsed()
+                "Done in {:.1?}. To type such commands yourself, run:\n{}",
+                start.elapsed(),
+                dev_command()
             ));
             Ok(())
         }
