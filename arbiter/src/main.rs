@@ -21,6 +21,7 @@ use self::store::Store;
 /// Give clusters a tie-breaking vote, so that one of two nodes can keep quorum.
 #[derive(Debug, Parser)]
 #[command(name = "corosync-arbiter", version)]
+#[command(after_help = EXIT_STATUS)]
 struct Options {
     #[command(subcommand)]
     command: Command,
@@ -36,6 +37,12 @@ struct Options {
     )]
     state_dir: PathBuf,
 }
+
+const EXIT_STATUS: &str = "\
+Exit status:
+  0  success
+  1  failure
+  2  invalid command line";
 
 #[derive(Debug, Subcommand)]
 enum Command {

@@ -127,8 +127,7 @@ pub(crate) const CONFIG_DIR: &str = "/etc/corosync";
 
 const EXIT_STATUS: &str = "\
 Exit status:
-  0   the node left the cluster, the daemon started in the background, or the configuration \
-      file is valid
+  0   success, or the node left the cluster
   1   `demo`, `dev` or `join` failed
   2   invalid command line
   8   invalid configuration file; all errors are printed to standard error
@@ -137,9 +136,9 @@ Exit status:
   18  this node's address or an IPC socket name is already in use
   30  another live node of the cluster uses this node id
   31  the node was killed (`corosync-cfgtool -k`)
-  32  this machine was restored from a memory snapshot, or cloned: restart the daemon
+  32  restored from a memory snapshot, or cloned: restart the daemon
   33  the node left the cluster for `corosyncctl restart`: restart the daemon
-  34  the other nodes may count on a reset by diskless sbd: do not restart the daemon";
+  34  others may count on a reset by diskless sbd: do not restart the daemon";
 
 #[cfg(test)]
 mod tests {

@@ -25,6 +25,7 @@ use crate::{Failure, local_daemon::Daemon, node_list};
 /// Shows links and nodes as the daemon on this node sees them, and sends commands to daemons.
 #[derive(Debug, Parser)]
 #[command(name = "corosync-cfgtool", disable_version_flag = true)]
+#[command(after_help = EXIT_STATUS)]
 struct Options {
     /// With -s: show only the link with this address or number.
     #[arg(short, long = "if", value_name = "INTERFACE")]
@@ -87,6 +88,13 @@ struct Options {
     #[command(flatten)]
     daemon: Daemon,
 }
+
+const EXIT_STATUS: &str = "\
+Exit status:
+  0  success
+  1  failure, or invalid command line
+  6  the daemon stayed busy
+  With -R and -L, also corosync's other error numbers: 7 is an invalid file.";
 
 /// The actions. If several are given, the last one is used.
 const ACTIONS: [&str; 7] = [

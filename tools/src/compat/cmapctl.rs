@@ -33,6 +33,7 @@ use crate::{Failure, local_daemon::Daemon};
     disable_version_flag = true,
     allow_negative_numbers = true
 )]
+#[command(after_help = EXIT_STATUS)]
 struct Options {
     /// Show the content of binary values.
     ///
@@ -105,6 +106,12 @@ struct Options {
     /// Keys or prefixes. With -s: a key, a type and a value.
     names: Vec<String>,
 }
+
+const EXIT_STATUS: &str = "\
+Exit status:
+  0  success
+  1  failure, or invalid command line
+  6  the daemon stayed busy";
 
 /// The actions. If several are given, the last one is used.
 const ACTIONS: [&str; 8] = [

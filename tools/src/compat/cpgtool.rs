@@ -21,6 +21,7 @@ use crate::{Failure, local_daemon::Daemon};
 /// Shows the process groups of the cluster and their members.
 #[derive(Debug, Parser)]
 #[command(name = "corosync-cpgtool", version)]
+#[command(after_help = EXIT_STATUS)]
 struct Options {
     /// Print one line for each member, with this character between the fields.
     ///
@@ -54,6 +55,12 @@ struct Options {
     #[command(flatten)]
     daemon: Daemon,
 }
+
+const EXIT_STATUS: &str = "\
+Exit status:
+  0  success
+  1  failure, or invalid command line
+  6  the daemon stayed busy";
 
 impl Options {
     fn style(&self) -> Style {

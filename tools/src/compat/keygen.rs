@@ -19,6 +19,7 @@ use crate::Failure;
 /// Creates the key that the nodes of a cluster use to encrypt and authenticate packets.
 #[derive(Debug, Parser)]
 #[command(name = "corosync-keygen", version)]
+#[command(after_help = EXIT_STATUS)]
 struct Options {
     /// The key file to create. An existing file is never overwritten.
     #[arg(
@@ -42,6 +43,12 @@ struct Options {
     #[arg(short, long, value_name = "FILE")]
     random_file: Option<PathBuf>,
 }
+
+const EXIT_STATUS: &str = "\
+Exit status:
+  0  success
+  1  invalid command line, or no random data
+  2  the file exists, or cannot be written";
 
 /// Why no key was created. No file is left behind.
 #[derive(Debug, thiserror::Error)]

@@ -25,6 +25,7 @@ use crate::{Failure, local_daemon::Daemon, node_list::Node};
 /// Shows quorum, votes and members as the daemon on this node sees them, and changes votes.
 #[derive(Debug, Parser)]
 #[command(name = "corosync-quorumtool", disable_version_flag = true)]
+#[command(after_help = EXIT_STATUS)]
 struct Options {
     /// Show quorum, votes and members. This is the default.
     #[arg(short, overrides_with_all = ACTIONS)]
@@ -102,6 +103,13 @@ struct Options {
     #[command(flatten)]
     daemon: Daemon,
 }
+
+const EXIT_STATUS: &str = "\
+Exit status:
+  0  success
+  1  failure, or invalid command line
+  2  with -s: no quorum
+  6  the daemon stayed busy";
 
 /// The actions. If several are given, the last one is used.
 const ACTIONS: [&str; 7] = [

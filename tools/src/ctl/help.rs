@@ -39,7 +39,8 @@ const EXIT_STATUS: &str =
   3   no quorum                   69  the election has no leader
   4   only partly finished        73  another process has the lock
   5   the outcome is unknown      75  lock lost; the command was stopped
-  6   the daemon stayed busy      77  lock lost; the command may still run";
+  6   the daemon stayed busy      77  lock lost; the command may still run
+  126 the command cannot be run   127 the command was not found";
 
 /// Gives the command its help text.
 pub(super) fn grouped(command: Command) -> Command {
