@@ -1,7 +1,7 @@
 //! The table of all keys of the configuration file.
 //!
-//! One row says all about a key. The parser, the reload, the comparison between nodes, cmap, the
-//! example file and the manual page all walk this table, and have no list of their own.
+//! One row says all about a key. The parser, the reload, the comparison between nodes, cmap and
+//! the manual page all walk this table, and have no list of their own.
 //!
 //! # Where does a new key go?
 //!
@@ -29,7 +29,7 @@
 //! The rest is the code that uses the value: add that field, and fill it where the compiler then
 //! asks, in `check`, with `totem.integer("heartbeat").duration()`. Rules that involve several keys
 //! go there, too. `cargo test -p config` fails if the row does not match what the key does, and
-//! `UPDATE=1 cargo test -p generated` rewrites the example file and the manual page.
+//! `UPDATE=1 cargo test -p generated` rewrites the manual page.
 //!
 //! The previous release does not know a new key. So the getter of a new `common` key returns `None`
 //! for the default value; otherwise a cluster would refuse all reloads during a rolling upgrade.

@@ -17,9 +17,9 @@ pub struct Section {
     pub path: &'static str,
     /// Whether it can occur more than once.
     pub shape: Shape,
-    /// Description for the example file and the manual page, in full sentences.
+    /// Description for the manual page, in full sentences.
     pub doc: &'static str,
-    /// The keys of the table, in the order of the example file.
+    /// The keys of the table, in the order of the manual page.
     pub keys: &'static [Key],
     /// The sections inside it.
     pub sections: &'static [&'static Section],
@@ -118,7 +118,7 @@ pub struct Key {
     pub fallback: Fallback,
     /// Where the name comes from.
     pub origin: Origin,
-    /// Description for the example file and the manual page, in full sentences.
+    /// Description for the manual page, in full sentences.
     pub doc: &'static str,
     /// Type of the cmap entry.
     pub map_type: MapType,
@@ -285,7 +285,7 @@ impl Key {
         !matches!(self.common, Common::No)
     }
 
-    /// The value shown in the example file.
+    /// An example value.
     pub fn example(&self) -> &'static str {
         match self.fallback {
             Fallback::Default(value)
@@ -410,13 +410,13 @@ impl Unit {
 /// The meaning of a key that is missing in the file.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Fallback {
-    /// Without the key, its section has no effect. The example file shows this value.
+    /// Without the key, its section has no effect. The value is an example.
     Required(&'static str),
     /// This default, written as in `corosync.toml`.
     Default(&'static str),
-    /// A default that is computed from other keys: a description, and the value in the example file.
+    /// A default that is computed from other keys: a description, and an example value.
     Derived(&'static str, &'static str),
-    /// No default value: a description of what happens without the key, and the value in the example file.
+    /// No default value: a description of what happens without the key, and an example value.
     Absent(&'static str, &'static str),
 }
 
