@@ -110,7 +110,7 @@ impl Soak for Unfenced {
         self.testbed.recover();
         self.check_token();
         let calm = self.time(2_000, 6_000);
-        self.testbed.undisturbed(|testbed| testbed.wait(calm));
+        self.testbed.undisturbed(|testbed| testbed.rest(calm));
     }
 
     fn checkpoint(&mut self, is_warm_up: bool) {

@@ -419,6 +419,27 @@ impl Testbed {
         }
     }
 
+    /// Like [`Self::wait`], and asserts that no daemon spins. At real-time priority, that would
+    /// starve Pacemaker while the ring looks healthy.
+    pub(super) fn rest(&mut self, time: Duration) {
+        let start = Instant::now();
+        let mut daemons = Vec::new();
+        for &node in &self.nodes {
+            let pid = self.cluster.node_mut(node).daemon().pid();
+            daemons.push((node, pid, usage::cpu_time(pid)));
+        }
+        self.wait(time);
+        for (node, pid, before) in daemons {
+            let used = usage::cpu_time(pid).saturating_sub(before);
+            let elapsed = start.elapsed();
+            // Five daemons that spin on two cores get two fifths each.
+            assert!(
+                used < elapsed / 3,
+                "the daemon of node {node} has used {used:.1?} of CPU time in a calm {elapsed:.1?}"
+            );
+        }
+    }
+
     /// Waits until `look` succeeds. Its error says what is still missing.
     fn until<T>(&mut self, what: &str, mut look: impl FnMut(&mut Self) -> Result<T, String>) -> T {
         let start = Instant::now();

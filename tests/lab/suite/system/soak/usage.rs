@@ -4,6 +4,7 @@ use std::{
     collections::BTreeSet,
     fmt, fs,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 /// The resources of one process.
@@ -83,6 +84,13 @@ impl fmt::Display for Usage {
             "{memory:.1} MiB, {descriptors} descriptors, {mappings} shared mappings, {threads} threads"
         )
     }
+}
+
+/// The CPU time that the main thread of a process has used.
+pub(super) fn cpu_time(pid: u32) -> Duration {
+    let text = fs::read_to_string(format!("/proc/{pid}/schedstat")).expect("the daemon runs");
+    let nanos = text.split(' ').next().and_then(|word| word.parse().ok());
+    Duration::from_nanos(nanos.expect("it begins with a number"))
 }
 
 /// The files of connections on a daemon's machine, including those of its earlier incarnations. A
