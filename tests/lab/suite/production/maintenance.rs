@@ -78,6 +78,9 @@ fn migrate_upgrade_and_roll_back(setup: Setup) {
                 &nodes,
                 "! readlink /proc/$(pidof -s corosync)/exe | grep deleted",
             );
+            testbed
+                .machines
+                .run_on(&nodes, SBD_NEVER_MET_THE_OLD_DAEMON);
             take_over(testbed, 2, "corosyncctl takeover --back")?;
             testbed
                 .machines
@@ -86,6 +89,11 @@ fn migrate_upgrade_and_roll_back(setup: Setup) {
         },
     );
 }
+
+/// sbd can keep a dead connection to that daemon, and then spin at real-time priority.
+const SBD_NEVER_MET_THE_OLD_DAEMON: &str = "\
+    [ $(systemctl show --value -p InactiveExitTimestampMonotonic sbd) -gt \
+      $(systemctl show --value -p InactiveEnterTimestampMonotonic corosync) ]";
 
 /// Transient node attributes must survive the command.
 fn take_over(testbed: &mut Testbed, node: NodeNumber, command: &str) -> Result<(), Violation> {
