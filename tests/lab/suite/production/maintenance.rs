@@ -90,7 +90,7 @@ fn migrate_upgrade_and_roll_back(setup: Setup) {
     );
 }
 
-/// sbd can keep a dead connection to that daemon, and then spin at real-time priority.
+/// Otherwise sbd can keep a dead connection to that daemon.
 const SBD_NEVER_MET_THE_OLD_DAEMON: &str = "\
     [ $(systemctl show --value -p InactiveExitTimestampMonotonic sbd) -gt \
       $(systemctl show --value -p InactiveEnterTimestampMonotonic corosync) ]";
