@@ -315,6 +315,8 @@ mutants! {
     AbsentPmxcfsVotes,
     /// pmxcfs stores the last writes of a ring although its side has lost quorum.
     LastWritesKeepQuorum,
+    /// Two halves that merge before their quorum device has chosen one both keep quorum.
+    BothHalvesKeepQuorum,
     /// pmxcfs gets a quorum event while it has earlier writes to read.
     QuorumOvertakesWrites,
     /// pmxcfs loses quorum when the lease expires, although the ring may go on.

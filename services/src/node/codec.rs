@@ -25,6 +25,14 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError
     postcard::from_bytes(bytes.get(1..).unwrap_or_default())
 }
 
+/// For `#[serde(deserialize_with)]`: a last field that the sender may leave out.
+#[expect(clippy::unnecessary_wraps, reason = "serde needs this signature")]
+pub(crate) fn if_present<'a, D: Deserializer<'a>, T: Deserialize<'a>>(
+    from: D,
+) -> Result<Option<T>, D::Error> {
+    Ok(Option::deserialize(from).unwrap_or_default())
+}
+
 /// Takes `len` bytes from the front of `rest`, for the messages that are decoded by hand.
 pub(crate) fn take<'a>(rest: &mut &'a [u8], len: usize) -> Result<&'a [u8], TryGetError> {
     let error = TryGetError {

@@ -20,6 +20,7 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
     use Mutant as M;
     match mutant {
         M::OwnMessageAtOnce | M::LastWritesKeepQuorum => scenario!(the_writer_is_cut_off),
+        M::BothHalvesKeepQuorum => scenario!(a_pair_merges_before_its_qdevice_has_chosen),
         M::AbsentPmxcfsVotes => scenario!(an_outdated_pmxcfs_is_alone),
         M::QuorumOvertakesWrites => scenario!(pmxcfs_sleeps_through_an_eviction),
         M::PmxcfsHearsLeaseGap => scenario!(the_switch_returns_at_the_last_moment),

@@ -48,6 +48,52 @@ fn the_node_that_had_the_device_during_a_pause_of_the_other_is_incumbent() {
     assert!(!cluster.nodes[&2].services.votes().unwrap().is_incumbent(1));
 }
 
+/// Whether each node is told "not quorate" before the view in which they merge.
+fn gaps_in_merge(cluster: &mut Cluster, listeners: [Client; 2]) -> [bool; 2] {
+    cluster.form(&[1, 2]);
+    cluster.settle();
+    listeners.map(|it| cluster.told(it)[0].starts_with("6 0"))
+}
+
+fn form_alone(cluster: &mut Cluster, nodes: &[u32]) {
+    for &node in nodes {
+        cluster.form(&[node]);
+        cluster.settle();
+    }
+}
+
+#[test]
+fn in_a_merge_before_the_vote_only_the_lower_node_keeps_quorum() {
+    let (mut cluster, ..) = with_device();
+    let listeners = [1, 2].map(|node| cluster.listen(node).1);
+    form_alone(&mut cluster, &[1, 2]);
+    assert_eq!(gaps_in_merge(&mut cluster, listeners), [false, true]);
+}
+
+#[test]
+fn in_a_merge_a_node_that_was_stalled_loses_quorum() {
+    let (mut cluster, ..) = with_device();
+    let listeners = [1, 2].map(|node| cluster.listen(node).1);
+    form_alone(&mut cluster, &[2]);
+    assert_eq!(gaps_in_merge(&mut cluster, listeners), [true, false]);
+}
+
+#[test]
+fn in_a_merge_the_node_with_the_vote_keeps_quorum() {
+    for is_first_sync_aborted in [false, true] {
+        let (mut cluster, _, second) = with_device();
+        form_alone(&mut cluster, &[1, 2]);
+        let ring = cluster.ring(2);
+        assert_eq!(cluster.ask(second, poll(true, ring)), CsError::Ok);
+        cluster.settle();
+        let listeners = [1, 2].map(|node| cluster.listen(node).1);
+        if is_first_sync_aborted {
+            cluster.form(&[1, 2]);
+        }
+        assert_eq!(gaps_in_merge(&mut cluster, listeners), [true, false]);
+    }
+}
+
 #[test]
 fn a_device_has_its_codes() {
     let (mut cluster, first, second) = with_device();

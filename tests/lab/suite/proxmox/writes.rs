@@ -28,6 +28,7 @@ pub(super) fn tests() -> Vec<Test> {
         [MACHINES, DISKS] random_faults_of_five_nodes_lose_no_write,
         [MACHINES, DISKS] random_faults_with_a_qdevice_lose_no_write,
         [MACHINES, DISKS] an_old_vote_of_a_qdevice_allows_no_write,
+        [MACHINES, DISKS] a_merge_before_the_vote_of_a_qdevice_loses_no_write,
         [MACHINES, DISKS] random_faults_with_an_arbiter_lose_no_write,
         [MACHINES, DISKS] random_faults_are_measured_on_corosync,
         [MACHINES, DISKS] an_outdated_pmxcfs_never_writes_alone,
@@ -79,6 +80,16 @@ fn an_old_vote_of_a_qdevice_allows_no_write() {
     let mut series = RoundSeries::new(Flavour::Ours, ClusterShape::Qdevice);
     for _ in 0..4 {
         series.run(&parse("pause:2:19:0 stall:1:18.4:8.7"));
+    }
+    series.finish();
+    assert_eq!(series.excused, 0);
+}
+
+/// Each node forms a ring of its own after 6 s, and they merge before node 1 reaches the server again.
+fn a_merge_before_the_vote_of_a_qdevice_loses_no_write() {
+    let mut series = RoundSeries::new(Flavour::Ours, ClusterShape::Qdevice);
+    for _ in 0..8 {
+        series.run(&parse("split:2:3.5:0 mute:1:3.3:3.1"));
     }
     series.finish();
     assert_eq!(series.excused, 0);

@@ -12,6 +12,11 @@ fn a_node_that_is_cut_off_acknowledges_no_write() {
 }
 
 #[test]
+fn only_one_half_of_a_pair_acknowledges_its_last_writes() {
+    plans::a_pair_merges_before_its_qdevice_has_chosen();
+}
+
+#[test]
 fn a_daemon_without_its_pmxcfs_helps_nobody_to_write() {
     plans::an_outdated_pmxcfs_is_alone();
 }

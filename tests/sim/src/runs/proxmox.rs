@@ -6,6 +6,7 @@
 mod cluster;
 mod ledger;
 mod process;
+mod qdevice;
 mod replica;
 
 use std::{fmt, time::Duration};
@@ -77,13 +78,16 @@ const RECOVERY_MAX: Duration = Duration::from_secs(30);
 
 impl Round {
     /// The round of a seed. Of four seeds, two have three nodes, one has five, and one has two and
-    /// an arbiter. The first four of eight have the timeouts of the file that pvecm writes.
+    /// a third vote: an arbiter in the first 16 of 32 seeds, and corosync-qdevice in the rest. The
+    /// first four of eight have the timeouts of the file that pvecm writes.
     pub fn draw(seed: u64) -> Self {
         let mut dice = Rng::new(seed);
         let nodes = [3, 3, 5, 2][(seed % 4) as usize];
         let mut options = arbitration::options(nodes, &[0]);
         if nodes > 2 {
             options.quorum = Some(votes::Options::default());
+        }
+        if nodes > 2 || seed % 32 >= 16 {
             options.arbiters.clear();
         }
         if seed % 8 < 4 {
@@ -173,7 +177,8 @@ impl Round {
         if self.faults.len() < 2 {
             return None;
         }
-        if self.nodes == 2 && ledger.quorate_alone.len() == 2 {
+        let was_written_alone = older.group.len() == 1 || newer.group.len() == 1;
+        if self.nodes == 2 && ledger.quorate_alone.len() == 2 && was_written_alone {
             return Some(Excuse::PairInTurn);
         }
         let mut common = older.group.clone();

@@ -110,13 +110,17 @@ impl World {
         executive: &Executive,
         event: &ipc::message::Event,
     ) {
+        // corosync-qdevice needs each ring from votequorum in order to vote. The other services
+        // name a ring only after that vote, so they skip one that ends before.
+        let quorum = self.options.quorum.as_ref();
+        let has_qdevice =
+            quorum.is_some_and(|it| it.device.is_some()) && self.options.arbiters.is_empty();
+        if has_qdevice && matches!(event, ipc::message::Event::Votequorum(_)) {
+            return;
+        }
         let node = &mut self.nodes[index];
         // With `two_node`, both sides of a partition have quorum.
-        let has_one_side = self
-            .options
-            .quorum
-            .as_ref()
-            .is_some_and(|quorum| !quorum.two_node);
+        let has_one_side = quorum.is_some_and(|quorum| !quorum.two_node);
         let merged = if has_one_side {
             self.merges
                 .check(node.identity.id.get(), &node.views, event)

@@ -13,10 +13,11 @@ use sim::{
     world::World,
 };
 
-/// Seeds for these clusters with the timeouts of Proxmox. Each eighth seed has the same cluster.
+/// Seeds for these clusters with the timeouts of Proxmox. Each eighth seed has as many nodes.
 pub(crate) const THREE: u64 = 0;
 pub(crate) const FIVE: u64 = 2;
 pub(crate) const PAIR: u64 = 3;
+const QDEVICE: u64 = 19;
 
 /// Plays a round in which no write may be lost, with or without an excuse. Returns the longest gap
 /// of each node, in whole seconds.
@@ -48,6 +49,15 @@ pub(crate) fn the_writer_is_cut_off() {
     play(THREE, 4, "cut:1:9:0");
     play(FIVE, 1, "split:1:9:0");
     play(PAIR, 2, "cut:2:9:0");
+}
+
+/// Each node has formed a ring of its own, and still has its lease.
+pub(crate) fn a_pair_merges_before_its_qdevice_has_chosen() {
+    for faults in ["mute:1:6.4:0", "cut:2:7:0", "stall:1:8:0", "stall:2:8:0"] {
+        for time in 0..4 {
+            gaps(&steady(QDEVICE + 32 * time, faults));
+        }
+    }
 }
 
 /// Node 5 receives writes of node 4 that the other three never get.

@@ -8,6 +8,7 @@ use super::{
     Load, Round,
     ledger::Ledger,
     process::{Process, Surroundings},
+    qdevice::{Condition, Qdevice},
 };
 use crate::{
     faults::{FaultKind, TimedFault},
@@ -26,6 +27,8 @@ pub(super) struct Cluster<'a> {
     pub(super) around: Surroundings,
     pub(super) hosts: Vec<Host>,
     pub(super) are_writers_on: bool,
+    /// With the time of its next turn.
+    qdevice: Option<(Qdevice, Instant)>,
     active: Vec<TimedFault>,
     dice: Rng,
 }
@@ -53,8 +56,10 @@ impl<'a> Cluster<'a> {
             write_at: Instant::ZERO + START - Duration::from_secs(1),
             read_at: Instant::ZERO,
         };
+        let has_qdevice = round.nodes == 2 && round.options.arbiters.is_empty();
         Self {
             round,
+            qdevice: has_qdevice.then(|| (Qdevice::default(), Instant::ZERO)),
             around: Surroundings {
                 world,
                 ledger: Ledger::default(),
@@ -72,13 +77,14 @@ impl<'a> Cluster<'a> {
         while self.around.world.now() < end {
             self.update_faults();
             (0..self.hosts.len()).for_each(|node| self.step(node));
+            let next_vote = self.step_qdevice();
             let now = self.around.world.now();
             let hosts = self
                 .hosts
                 .iter()
                 .flat_map(|it| [it.tick_at, it.write_at, it.read_at]);
             let times = hosts.chain(self.edges()).filter(|at| *at > now);
-            let next = times.fold(end, Instant::min);
+            let next = times.fold(end.min(next_vote), Instant::min);
             self.around.world.run_until_news(next);
         }
     }
@@ -127,6 +133,31 @@ impl<'a> Cluster<'a> {
             let burst = next_edge.map_or(Instant::NEVER, |at| at - BURST);
             host.write_at = (now + pause).min(burst.max(now + pause / 100));
         }
+    }
+
+    /// Returns the time of its next turn.
+    fn step_qdevice(&mut self) -> Instant {
+        use FaultKind::{Cut, Deaf, Freeze, Mute, Power, Stall};
+        let conditions = [0, 1].map(|node| {
+            if self.has(node, &[Stall, Freeze, Power]) {
+                Condition::Blocked
+            } else if self.has(node, &[Cut, Deaf, Mute]) {
+                Condition::CutOff
+            } else {
+                Condition::Healthy
+            }
+        });
+        let Some((qdevice, due)) = &mut self.qdevice else {
+            return Instant::NEVER;
+        };
+        let world = &mut self.around.world;
+        if *due <= world.now() {
+            *due = world.now() + self.dice.duration(EVENT_TIME_MIN..VOTE_DELAY_MAX);
+            for (node, condition) in conditions.into_iter().enumerate() {
+                qdevice.step(node, condition, world);
+            }
+        }
+        *due
     }
 
     /// The number of processes that write on a node now.
@@ -220,3 +251,6 @@ impl<'a> Cluster<'a> {
 /// For so long before a fault starts or ends, the writers hardly pause.
 const BURST: Duration = Duration::from_millis(30);
 const EVENT_TIME_MIN: Duration = Duration::from_micros(20);
+
+/// After an outage, corosync-qdevice waits for a retransmission of TCP.
+const VOTE_DELAY_MAX: Duration = Duration::from_secs(1);

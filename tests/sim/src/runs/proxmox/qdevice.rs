@@ -1,0 +1,147 @@
+//! corosync-qdevice on both nodes of a pair, and its server with the algorithm `ffsplit`.
+
+use std::time::Duration;
+
+use ipc::message::{
+    ClientId, Event, Request, RingId, Service,
+    quorum::TrackFlags,
+    votequorum::{self, DeviceName},
+};
+use protocol::Instant;
+
+use crate::world::World;
+
+/// The clients of both nodes, and what the server knows of them.
+#[derive(Default)]
+pub(super) struct Qdevice {
+    clients: [Client; 2],
+}
+
+/// What a node's faults leave of its corosync-qdevice.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(super) enum Condition {
+    Healthy,
+    /// It does not reach the server.
+    CutOff,
+    /// It waits for its daemon, or is paused itself.
+    Blocked,
+}
+
+#[derive(Default)]
+struct Client {
+    connection: Option<ClientId>,
+    membership: Option<Membership>,
+    /// What the server has last heard from it, and when.
+    reported: Option<(Membership, Instant)>,
+    /// `None` until the server has answered for this membership.
+    vote: Option<bool>,
+}
+
+#[derive(Clone, Copy, Eq, PartialEq)]
+struct Membership {
+    ring: RingId,
+    is_alone: bool,
+}
+
+impl Qdevice {
+    /// One turn of a node's client: reads its membership, asks the server, and casts its vote.
+    pub(super) fn step(&mut self, node: usize, condition: Condition, world: &mut World) {
+        if condition == Condition::Blocked {
+            return;
+        }
+        let now = world.now();
+        self.clients[node].read(node, world);
+        let Some(membership) = self.clients[node].membership else {
+            return;
+        };
+        if self.clients[node]
+            .heard_within(CLIENT_TIMEOUT, now)
+            .is_none()
+        {
+            self.clients[node].vote = Some(false);
+        }
+        if condition == Condition::Healthy {
+            self.clients[node].reported = Some((membership, now));
+            self.clients[node].vote = self.answer(node, membership, now);
+        }
+        self.clients[node].cast(membership.ring, world);
+    }
+
+    /// The server's vote for this node.
+    fn answer(&self, node: usize, membership: Membership, now: Instant) -> Option<bool> {
+        let (own, other) = (&self.clients[node], &self.clients[1 - node]);
+        match other.heard_within(SERVER_TIMEOUT, now) {
+            None => Some(true),
+            Some(rival) if rival == membership => Some(true),
+            // The node that has the vote keeps it. Otherwise the lowest one gets it.
+            Some(rival) if rival.is_alone && membership.is_alone => {
+                Some(own.vote == Some(true) || node == 0 && other.vote != Some(true))
+            }
+            // The reports contradict each other, so the server waits.
+            Some(_) => own.vote,
+        }
+    }
+}
+
+impl Client {
+    fn heard_within(&self, timeout: Duration, now: Instant) -> Option<Membership> {
+        let (membership, at) = self.reported?;
+        (now.since(at) < timeout).then_some(membership)
+    }
+
+    fn read(&mut self, node: usize, world: &mut World) {
+        let Some(connection) = self.connection.filter(|it| world.is_open(*it)) else {
+            return self.restart(node, world);
+        };
+        while world.read_reply(connection).is_some() {}
+        while let Some(event) = world.read_event(connection) {
+            if let Event::Votequorum(votequorum::Event::NodeList { ring, members, .. }) = event {
+                let is_alone = members.len() == 1;
+                let membership = Some(Membership { ring, is_alone });
+                if std::mem::replace(&mut self.membership, membership) != membership {
+                    self.vote = None;
+                }
+            }
+        }
+    }
+
+    /// It ends with its daemon, and starts with the next one.
+    fn restart(&mut self, node: usize, world: &mut World) {
+        *self = Self {
+            connection: world.open(node, Service::Votequorum, PID),
+            ..Self::default()
+        };
+        let flags = TrackFlags::CHANGES;
+        self.request(votequorum::Request::TrackStart { context: 0, flags }, world);
+    }
+
+    fn cast(&self, ring: RingId, world: &mut World) {
+        let Some(cast_vote) = self.vote else { return };
+        let name = DeviceName::new(b"Qdevice");
+        // A second registration changes nothing, and the first one may have been refused.
+        self.request(
+            votequorum::Request::QdeviceRegister { name: name.clone() },
+            world,
+        );
+        self.request(
+            votequorum::Request::QdevicePoll {
+                name,
+                cast_vote,
+                ring,
+            },
+            world,
+        );
+    }
+
+    fn request(&self, request: votequorum::Request, world: &mut World) {
+        if let Some(connection) = self.connection {
+            world.request(connection, Request::Votequorum(request));
+        }
+    }
+}
+
+/// After these times without contact, a client withdraws its vote, and the server forgets it.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(8);
+const SERVER_TIMEOUT: Duration = Duration::from_secs(12);
+
+const PID: u32 = 2_000_000;
