@@ -466,6 +466,10 @@ fn without_pacemaker_only_a_restored_snapshot_starts_the_daemon_again() {
 
 fn a_report_of_crmsh_has_the_history_and_the_findings() {
     let machine = Machine::boot(&["crmsh"]);
+    // The collector of crmsh 5.0 fails if the file names no log.
+    machine.run(
+        "printf '\\nlogging {\\nlogfile: /var/log/corosync/corosync.log\\n}\\n' >>/etc/corosync/corosync.conf",
+    );
     machine.0.install_daemon();
     machine.start_daemon();
     machine.run("systemctl kill --kill-whom=main --signal=KILL corosync");
