@@ -11,6 +11,7 @@
 //! | A group that has lost quorum waits for its [`leavers`]. | After a restart, the first to return go on without the last write of the others. |
 //! | It reads each write with the quorum that the write had: see [`feed`]. | One member acknowledges a write that the others discard. |
 //! | It gets no write that only a minority has. | The database with the most writes wins a merge, so that minority undoes the first writes of the majority. |
+//! | A database that was left behind does not win a merge: see [`forks`]. | The same happens if the majority has received those writes, but not stored them. |
 //! | It is disconnected if it hangs, and the others have quorum without it. | All nodes wait for it, until their watchdogs reset them. |
 //!
 //! Invariant: any two groups that can write have a member in common, as far as any two partitions
@@ -18,10 +19,13 @@
 //!
 //! A Proxmox host reports in each sync, and whenever it changes, whether its pmxcfs hangs. That is
 //! one byte, 0 or 1. In a sync, a second byte of 1 says that it is an incumbent. A third byte of 1 says
-//! that nobody should wait for its pmxcfs any longer. A later release may append fields.
+//! that nobody should wait for its pmxcfs any longer. A [`ForkReport`] follows in postcard's format. A
+//! later release may append fields.
 
 mod feed;
+mod forks;
 mod leavers;
+mod message;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,18 +33,27 @@ use std::{
 };
 
 use bytes::Bytes;
-use ipc::message::{ClientId, Event, cpg::Request};
-use protocol::{
-    Instant, NodeId, mutant,
-    ring::{Class, Guarantee},
+use ipc::message::{
+    ClientId, Event,
+    cpg::{Event as CpgEvent, Fragment, Request},
 };
-use tracing::info;
+use protocol::{
+    Instant, NodeId, RingId, mutant,
+    ring::{Class, Delivery, Guarantee},
+};
+use tracing::{info, warn};
 use votes::{Tally, VoteState, lease::QuorumLease};
 
-use self::{feed::Feed, leavers::Leavers};
+use self::{
+    feed::Feed,
+    forks::{ForkReport, Forks},
+    leavers::Leavers,
+    message::Message,
+};
 use crate::{
-    cpg::{Cpg, TYPE_SAFE},
+    cpg::{self, Cpg, TYPE_SAFE},
     node::{
+        codec,
         effect::{DisconnectCause, UnreadQuery},
         outbox::{Action, OrderedMessage, Outbox, Topic},
         rights::Admission,
@@ -69,6 +82,7 @@ pub(crate) struct Pmxcfs {
     /// Whether the group had enough votes at the last count.
     outcome: VoteOutcome,
     leavers: Leavers,
+    forks: Forks,
     /// Whether this node and another one of the group could be cut off together as a minority.
     has_weak_partner: bool,
     /// Whether this node has quorum: see [`Self::follow_lease`].
@@ -90,6 +104,7 @@ impl Pmxcfs {
             incumbents: BTreeSet::new(),
             outcome: VoteOutcome::TooFew,
             leavers: Leavers::default(),
+            forks: Forks::new(node.get()),
             has_weak_partner: false,
             has_lease: false,
             awaited: Vec::new(),
@@ -109,19 +124,24 @@ impl Pmxcfs {
 
     /// Starts a sync. Returns this node's report, if it is a Proxmox host. `is_intact`: all members
     /// of the last view have stayed together.
-    pub(crate) fn begin_sync(&mut self, is_intact: bool) -> Option<Bytes> {
+    pub(crate) fn begin_sync(&mut self, ring: RingId, is_intact: bool) -> Option<Bytes> {
         let this = self.node.get();
         // The other members report again in this sync.
         self.hosts.retain(|node| *node == this);
         self.hung.retain(|node| *node == this);
         self.incumbents.clear();
         self.leavers = Leavers::default();
-        let mut report = vec![u8::from(self.hung.contains(&this))];
+        self.forks.begin_sync(ring.seq.0);
         // An incumbent: its pmxcfs could write until now, and the ring has lost no member.
-        if is_intact && self.has_lease && self.may_have_votes() {
-            report.push(1);
-        }
-        self.hosts.contains(&this).then(|| report.into())
+        let is_incumbent = is_intact && self.has_lease && self.may_have_votes();
+        let hangs = u8::from(self.hung.contains(&this));
+        let gives_up = false;
+        let rest = (is_incumbent, gives_up, self.forks.report());
+        self.is_host().then(|| codec::encode(hangs, &rest))
+    }
+
+    fn is_host(&self) -> bool {
+        self.hosts.contains(&self.node.get())
     }
 
     /// Takes a member's report, from a sync or from a message.
@@ -132,10 +152,24 @@ impl Pmxcfs {
         if report.get(2) == Some(&1) {
             self.leavers.handle_given_up(sender.get());
         }
+        if let Some(Ok(forks)) = report.get(3..).map(postcard::from_bytes::<ForkReport>) {
+            self.forks.handle_report(sender.get(), forks);
+        }
         // This node's own report may be outdated when it comes back.
         if sender != self.node {
             self.hosts.insert(sender.get());
             self.set_hung(sender, report.first() != Some(&0));
+        }
+    }
+
+    /// Follows the exchanges of the group, even while the local pmxcfs is away. Takes a message of cpg.
+    pub(crate) fn observe(&mut self, delivery: &Delivery) {
+        let sender = delivery.sender.get();
+        if self.group.contains(&sender)
+            && let Some(payload) = cpg::start_of_multicast(&delivery.message, GROUP)
+            && let Some(message) = Message::decode(&payload)
+        {
+            self.forks.handle_message(sender, message);
         }
     }
 
@@ -147,12 +181,19 @@ impl Pmxcfs {
 
     /// Counts the votes of the group. All members do so at the same position in the total order.
     pub(crate) fn count(&mut self, cpg: &Cpg, votes: &VoteState) {
-        self.group = cpg.nodes_in(GROUP).map(NodeId::get).collect();
+        if self.has_group_changed(cpg) {
+            self.group = cpg.nodes_in(GROUP).map(NodeId::get).collect();
+            self.forks.handle_change(&self.group);
+        }
         self.hosts.extend(&self.group);
         // No member has Proxmox.
         if self.hosts.is_empty() {
             self.awaited.clear();
             return;
+        }
+        let witnesses = votes.tally().only(|it| self.forks.is_witness(it.node));
+        if witnesses.is_majority() {
+            self.forks.trust_witnesses();
         }
         self.leavers.follow(&self.group);
         // Leavers only delay the return of quorum. A group that still has it goes on without them.
@@ -263,8 +304,9 @@ impl Pmxcfs {
 
 /// The local pmxcfs.
 impl Pmxcfs {
-    pub(crate) fn is_connected(&self) -> bool {
-        !self.feeds.is_empty()
+    /// Whether a pmxcfs is connected here, or in the group on any node.
+    pub(crate) fn is_in_use(&self) -> bool {
+        !self.feeds.is_empty() || !self.group.is_empty()
     }
 
     /// A process has asked to join the group on this connection. That is how pmxcfs is recognised.
@@ -298,12 +340,37 @@ impl Pmxcfs {
         }
     }
 
+    /// Lowers the version in a state of pmxcfs, if its database must not win: see [`forks`].
+    pub(crate) fn demote(&self, client: ClientId, request: &mut Request) {
+        if let Request::Multicast { message: bytes, .. }
+        | Request::PartialMulticast {
+            kind: Some(Fragment::First),
+            fragment: bytes,
+            ..
+        } = request
+            && self.feeds.values().any(|feed| feed.is_for(client))
+            && let Some(Message::State(epoch, database)) = Message::decode(bytes)
+            && self.forks.must_demote(epoch, database)
+        {
+            warn!(
+                "/etc/pve here has writes that the other nodes lack, and they have gone on with \
+                 quorum: their database will replace this one; check the changes that were in \
+                 progress when this node left"
+            );
+            *bytes = message::demote(bytes);
+        }
+    }
+
     /// Returns the event, unless it is one of the group for pmxcfs.
     pub(crate) fn filter(&mut self, client: ClientId, event: Event) -> Option<Event> {
         let may_have_votes = self.may_have_votes();
         let Some(feed) = self.feeds.values_mut().find(|feed| feed.is_for(client)) else {
             return Some(event);
         };
+        // If a node leaves and returns in one sync, `count` sees no change.
+        if matches!(event, Event::Cpg(CpgEvent::ConfigurationChange { .. })) {
+            self.forks.handle_change(&self.group);
+        }
         feed.push(event, may_have_votes);
         None
     }
@@ -313,7 +380,10 @@ impl Pmxcfs {
         if mutant!(LastWritesKeepQuorum) {
             return self.feeds.values_mut().for_each(|feed| feed.decide(true));
         }
-        self.feeds.values_mut().for_each(|feed| feed.decide(false));
+        self.feeds.values_mut().for_each(Feed::deny);
+        if !self.forks.awaits_states() {
+            self.feeds.values_mut().for_each(|feed| feed.decide(false));
+        }
     }
 
     /// Sends pmxcfs what it may read now. `is_regular`: the ring is synchronised, and not ending.
@@ -327,7 +397,7 @@ impl Pmxcfs {
         let may_have_quorum = self.has_lease && self.may_have_votes();
         let is_decided = is_regular && self.outcome != VoteOutcome::Undecided;
         for feed in self.feeds.values_mut() {
-            if is_decided {
+            if is_decided && !self.forks.awaits_states() {
                 feed.decide(may_have_quorum);
             }
             // Until the ring and the votes are settled, pmxcfs can lose quorum, but not gain it.
@@ -336,8 +406,13 @@ impl Pmxcfs {
         }
         let hangs = self.feeds.values().any(|it| it.hung_for() >= REPORT_AFTER);
         let gives_up = self.leavers.poll_give_up(now, self.node.get());
-        if self.set_hung(self.node, hangs) || gives_up {
-            let report = vec![Topic::Pmxcfs as u8, u8::from(hangs), 0, u8::from(gives_up)].into();
+        // A node that has joined the ring during the exchange knows its result only from a report.
+        let has_new_group =
+            self.outcome == VoteOutcome::Enough && self.forks.record(self.has_lease);
+        if self.set_hung(self.node, hangs) || gives_up || (has_new_group && self.is_host()) {
+            let is_incumbent = false;
+            let report = (hangs, is_incumbent, gives_up, self.forks.report());
+            let report = codec::encode(Topic::Pmxcfs as u8, &report);
             out.send(OrderedMessage::own(
                 Class::Control,
                 Guarantee::Agreed,

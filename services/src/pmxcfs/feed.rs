@@ -144,6 +144,13 @@ impl Feed {
         }
     }
 
+    /// The events so far have no quorum, whatever is decided later.
+    pub(super) fn deny(&mut self) {
+        for event in &mut self.undecided {
+            event.is_quorate = false;
+        }
+    }
+
     /// Decides whether the events so far have quorum.
     pub(super) fn decide(&mut self, is_quorate: bool) {
         for mut event in self.undecided.drain(..) {

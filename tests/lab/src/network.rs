@@ -241,6 +241,15 @@ impl Network {
         self.split(&[one, other]);
     }
 
+    /// Ends the cuts among these nodes.
+    pub fn reconnect(&self, nodes: &[NodeNumber]) {
+        self.change(|faults| {
+            faults
+                .cuts
+                .retain(|(from, to)| !nodes.contains(from) || !nodes.contains(to));
+        });
+    }
+
     /// Drops all frames between these parts. It is one change, or a busy host would let the nodes
     /// see another fault first.
     pub fn split(&self, parts: &[&[NodeNumber]]) {

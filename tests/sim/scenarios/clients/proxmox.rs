@@ -53,6 +53,11 @@ fn a_minority_undoes_no_write_of_the_majority() {
 }
 
 #[test]
+fn unacknowledged_writes_undo_no_later_one() {
+    plans::the_longer_branch_returns();
+}
+
+#[test]
 fn a_safe_message_reaches_its_sender_last() {
     plans::a_safe_message_reaches_its_sender_last();
 }

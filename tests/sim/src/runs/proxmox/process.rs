@@ -12,14 +12,15 @@ use protocol::Instant;
 
 use super::{
     ledger::{Ledger, Write},
-    replica::{Message, Replica},
+    replica::{HEAD_BYTES, Message, Replica},
 };
 use crate::world::World;
 
 /// pmxcfs tries each connection at most once in this time.
 pub(super) const RECONNECT: Duration = Duration::from_secs(6);
 
-/// What the processes share. A multicast carries only the position of its message in `messages`.
+/// What the processes share. A multicast carries the head of its message, and its position in
+/// `messages`.
 pub(super) struct Surroundings {
     pub(super) world: World,
     pub(super) ledger: Ledger,
@@ -202,7 +203,8 @@ impl Process {
                 mut message,
                 ..
             } => {
-                let message = messages[message.get_u32() as usize];
+                let message = messages[message.split_off(HEAD_BYTES).get_u32() as usize]
+                    .as_received(&message);
                 world.tell(|| format!("pmxcfs {} reads {message:?}", self.node));
                 self.replica
                     .handle_message(now, nodeid as usize - 1, message, ledger);
@@ -244,7 +246,9 @@ fn multicast(client: ClientId, message: Message, around: &mut Surroundings) {
     around.messages.push(message);
     let request = cpg::Request::Multicast {
         guarantee: AGREED,
-        message: position.to_be_bytes().to_vec().into(),
+        message: [&message.head()[..], &position.to_be_bytes()]
+            .concat()
+            .into(),
     };
     around.world.request(client, Request::Cpg(request));
 }

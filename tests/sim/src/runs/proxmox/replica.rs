@@ -18,6 +18,48 @@ pub(super) enum Message {
     Update(Epoch, Database),
 }
 
+/// The part of a message that daemons read.
+pub(super) const HEAD_BYTES: usize = 64;
+
+impl Message {
+    /// Its start, in the layout of pmxcfs.
+    pub(super) fn head(self) -> [u8; HEAD_BYTES] {
+        let (kind, epoch): (u16, _) = match self {
+            Self::Write(_) => (0, Epoch::default()),
+            Self::Sync(epoch) => (1, epoch),
+            Self::State(epoch, _) => (2, epoch),
+            Self::Update(epoch, _) => (4, epoch),
+        };
+        let mut head = [0; HEAD_BYTES];
+        let mut put = |at: usize, field: &[u8]| head[at..][..field.len()].copy_from_slice(field);
+        put(0, &kind.to_ne_bytes());
+        put(4, &1_u32.to_ne_bytes());
+        put(16, &epoch.1.to_ne_bytes());
+        put(24, &epoch.0.to_ne_bytes());
+        if let Self::State(_, database) = self {
+            let (writes, second) = database.version;
+            put(32, &(u64::from(writes) + 1).to_ne_bytes());
+            // Each write creates an inode, whose number is the version.
+            put(40, &writes.to_ne_bytes());
+            put(52, &second.to_ne_bytes());
+        }
+        head
+    }
+
+    /// The message after a daemon may have set the version in its `head` to zero.
+    pub(super) fn as_received(mut self, head: &[u8]) -> Self {
+        let mut expected = self.head();
+        if let Self::State(_, database) = &mut self
+            && head != expected
+        {
+            database.version = (0, 0);
+            expected[32..40].fill(0);
+        }
+        assert_eq!(head, expected, "a daemon has damaged {self:?}");
+        self
+    }
+}
+
 /// Names a synchronisation: the node that has started it, and its count of changes.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) struct Epoch(usize, u32);
@@ -158,9 +200,10 @@ impl Replica {
         let equal = self.states.iter().filter(|(_, it)| **it == winner);
         self.synced = equal.map(|(node, _)| *node).collect();
         if leader == self.node {
+            assert_eq!(winner, self.database, "a demoted state has won");
             self.outgoing.push(Message::Update(self.epoch, winner));
         }
-        self.mode = if self.database == winner {
+        self.mode = if self.synced.contains(&self.node) {
             Mode::Synced
         } else {
             Mode::AwaitingUpdate
