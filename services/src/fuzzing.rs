@@ -8,6 +8,7 @@ pub use crate::{
     cpg::fuzzing::Joinlists,
     evs::fuzzing::evs_message,
     node::sync::fuzzing::sync_message,
+    pmxcfs::fuzzing::pmxcfs_message,
     sessions::fuzzing::sessions,
 };
 

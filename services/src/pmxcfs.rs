@@ -24,6 +24,8 @@
 
 mod feed;
 mod forks;
+#[cfg(fuzzing)]
+pub(crate) mod fuzzing;
 mod leavers;
 mod message;
 

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use protocol::NodeId;
 use services::fuzzing::{
-    Joinlists, cfg_message, change_message, cpg_message, evs_message, query_message, sessions,
-    sync_message, votes,
+    Joinlists, cfg_message, change_message, cpg_message, evs_message, pmxcfs_message,
+    query_message, sessions, sync_message, votes,
 };
 
 use crate::input::Input;
@@ -15,6 +15,7 @@ pub fn run(bytes: &[u8]) {
     cfg_message(&message);
     change_message(&message);
     cpg_message(&message);
+    pmxcfs_message(&message);
     evs_message(&message);
     query_message(&message);
     sync_message(&message);
