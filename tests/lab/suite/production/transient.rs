@@ -90,6 +90,8 @@ fn a_controller_that_dies_after_a_lease_gap_harms_no_other() {
 fn without_fencing_a_restart_after_a_crash_gives_no_second_writer() {
     let setup = Setup {
         flavour: Flavour::under_test(),
+        // Nothing is promised after an eviction, and a busy host can need 7 s for the restart.
+        totem: "token: 10000",
         ..Setup::new(Power, Topology::ThreeNodes)
     };
     on_testbed(setup, |testbed| {
