@@ -200,7 +200,10 @@ impl Forks {
 
     /// Whether this state of pmxcfs would win, although it is on a branch that was left behind.
     pub(super) fn must_demote(&self, epoch: Epoch, own: Database) -> bool {
-        if mutant!(LongerBranchWins) || self.exchange.epoch != Some(epoch) {
+        if mutant!(LongerBranchWins) {
+            return false;
+        }
+        if self.exchange.epoch != Some(epoch) {
             return false;
         }
         let states = self.carriers_ahead();
