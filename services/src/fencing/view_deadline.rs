@@ -40,6 +40,8 @@ impl ViewDeadline {
             self.due = lease.poll_timeout().map(|end| end + grace);
             return;
         }
+        // A lease can end before its time, for example if the arbiters' vote is given back.
+        self.due = self.due.map(|due| due.min(now + grace));
         if lease.awaits_token() {
             // A ring with enough votes can end before it has granted a lease.
             self.due.get_or_insert(now + grace);
