@@ -36,9 +36,14 @@ impl FencerDelay {
         match &effect {
             // The fencer expects an answer from each peer that it knows of. If it still counted the
             // lost one, it could wait 72 s for a peer that has started since, and was never asked.
-            // So a group change passes, unless it would overtake a held event.
+            // So a group change passes, unless it would overtake a held event. So does the new ring,
+            // or each later change would wait behind it.
             Effect::Notify {
-                event: Event::Cpg(cpg::Event::ConfigurationChange { .. }),
+                event:
+                    Event::Cpg(
+                        cpg::Event::ConfigurationChange { .. }
+                        | cpg::Event::TotemConfigurationChange { .. },
+                    ),
                 ..
             } if self.held.is_empty() => Some(effect),
             Effect::Notify { client, .. } if self.clients.contains(client) => {
@@ -68,3 +73,22 @@ const HEAD_START: Duration = Duration::from_secs(2);
 /// Bounds the memory if some other program floods the group. Each fencer sends only a few messages
 /// for a lost node.
 const HELD_MAX: usize = 4_096;
+
+#[cfg(test)]
+mod tests {
+    use ipc::message::RingId;
+
+    use super::*;
+
+    #[test]
+    fn the_new_ring_holds_back_no_later_event() {
+        let client = ClientId(1);
+        let mut delay = FencerDelay::default();
+        delay.start(Instant::ZERO, vec![client]);
+        let event = Event::Cpg(cpg::Event::TotemConfigurationChange {
+            ring: RingId { nodeid: 1, seq: 9 },
+            members: vec![1, 3].into(),
+        });
+        assert!(delay.filter(Effect::Notify { client, event }).is_some());
+    }
+}
