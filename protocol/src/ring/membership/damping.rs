@@ -154,6 +154,12 @@ impl Damping {
         self.has_stalled = true;
     }
 
+    /// The token that seemed stuck was only late.
+    pub(crate) fn withdraw_stall(&mut self) {
+        self.has_stalled = false;
+        self.apart = None;
+    }
+
     /// Whether `peer` was on the other side of a recent stall.
     pub(crate) fn stays_apart(&self, peer: Member, now: Instant) -> bool {
         self.apart

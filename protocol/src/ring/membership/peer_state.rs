@@ -90,6 +90,10 @@ impl PeerState {
             return;
         }
         // Its session may last, and then nothing else would give it another chance.
+        self.on_responsive();
+    }
+
+    pub(super) fn on_responsive(&mut self) {
         if let Contact::Unresponsive(since) = self.contact {
             self.contact = Contact::Up(since);
         }

@@ -83,6 +83,12 @@ impl Reach {
         }
     }
 
+    /// Undoes [`Self::set_unresponsive`].
+    pub(crate) fn set_responsive(&mut self, node: NodeId) {
+        self.peer_mut(node).on_responsive();
+        self.write_own_row();
+    }
+
     /// From now on these peers refuse to form a ring with this node, and no others.
     pub(crate) fn set_declined(&mut self, peers: BTreeSet<Member>) {
         if self.declined != peers {

@@ -338,13 +338,22 @@ impl TokenRetransmitter {
             .map(|retained| retained.frame.clone())
     }
 
+    /// The token has arrived. If it was given up, the ring may go on all the same. A link that then
+    /// stayed denied would prevent any merge, because no larger ring would seem to be connected.
+    fn release(&mut self, common: &mut Common) {
+        common.timers.disarm(Timer::TokenRetransmit);
+        if self.retained.take().is_some_and(|it| it.is_given_up) {
+            common.reach.set_responsive(self.successor());
+            common.damping.withdraw_stall();
+        }
+    }
+
     /// The successor has the token with this counter, or a later one came back.
     pub(crate) fn on_arrived(&mut self, common: &mut Common, hop: u64) {
         if let Some(retained) = &self.retained
             && retained.hop <= hop
         {
-            self.retained = None;
-            common.timers.disarm(Timer::TokenRetransmit);
+            self.release(common);
         }
     }
 
@@ -362,8 +371,7 @@ impl TokenRetransmitter {
         if let Some(retained) = &self.retained
             && retained.seq < seq
         {
-            self.retained = None;
-            common.timers.disarm(Timer::TokenRetransmit);
+            self.release(common);
         }
     }
 
