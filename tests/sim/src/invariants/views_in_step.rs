@@ -165,8 +165,14 @@ impl Views {
             Event::Cpg(cpg::Event::TotemConfigurationChange { ring, .. })
                 if self.listed.is_some() =>
             {
-                // Each client gets the event.
-                let is_repeated = self.cpg.replace(*ring) == Some(*ring) && self.is_cpg_late;
+                // Each client gets the event. One whose join was among the last messages of a ring
+                // gets that ring first, before those that are still owed.
+                let has_ended = self
+                    .listed
+                    .iter()
+                    .any(|(.., incarnations)| incarnations.is_empty());
+                let is_behind = self.is_cpg_late || has_ended || !self.cpg_owes.is_empty();
+                let is_repeated = self.cpg.replace(*ring) == Some(*ring) && is_behind;
                 let owed = if is_repeated {
                     None
                 } else {
