@@ -125,6 +125,14 @@ fn present_symptoms<'a>(timeline: &Timeline<'a>, recorded: &[Symptom<'a>]) -> Ve
             && (is_absence || it.cause == Cause::PathMtu && timeline.now - it.start < DAY)
     };
     symptoms.extend(recorded.iter().filter(is_unknown_to_states).cloned());
+    // After packet loss, the search for the path MTU needs some seconds to correct itself.
+    let mut recent_loss = recorded.to_vec();
+    recent_loss.retain(|it| {
+        it.cause == Cause::PacketLoss && it.covers(timeline.now, network::MTU_RETRIED)
+    });
+    symptoms.retain(|it| {
+        it.cause != Cause::PathMtu || !rules::is_explained(timeline, it, &recent_loss)
+    });
     rules::without_consequences(timeline, &symptoms)
 }
 

@@ -19,7 +19,7 @@ const LOST_PERCENT_MIN: u32 = 3;
 const GAP_PERCENT_MAX: u32 = 13;
 
 /// Within this time, a daemon has searched again and corrected a path MTU that was too low.
-const MTU_RETRIED: Delta = Delta::seconds(api::MTU_RAISE_INTERVAL.as_secs() * 3 / 2);
+pub(crate) const MTU_RETRIED: Delta = Delta::seconds(api::MTU_RAISE_INTERVAL.as_secs() * 3 / 2);
 
 /// Such a round trip delays every message noticeably, however long the timeouts are.
 const ROUND_TRIP_LONG: Delta = Delta::seconds(1);

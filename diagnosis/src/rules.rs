@@ -98,7 +98,11 @@ pub(crate) fn without_consequences<'a>(
 }
 
 /// Whether `symptom` is a mere consequence of one of the `others`.
-fn is_explained(timeline: &Timeline<'_>, symptom: &Symptom<'_>, others: &[Symptom<'_>]) -> bool {
+pub(crate) fn is_explained(
+    timeline: &Timeline<'_>,
+    symptom: &Symptom<'_>,
+    others: &[Symptom<'_>],
+) -> bool {
     let near = RECONNECT + timeline.timeout * 2;
     let is_close = |other: &Symptom<'_>| {
         End::At(other.start) <= symptom.end + Delta::of(api::LOSS_WINDOW) + near

@@ -193,7 +193,12 @@ fn effect(stalls: &[Stall]) -> Effect {
 
 fn incident(timeline: &Timeline<'_>, stalls: &[Stall]) -> Incident {
     let stall = longest(stalls);
-    let (nodes, peers) = stall.place();
+    // Without another witness, that node may have been evicted by healthy ones.
+    let (nodes, peers) = if stall.has_ring_changed && stall.silent.len() == 1 {
+        Default::default()
+    } else {
+        stall.place()
+    };
     let who = timeline.names.list(&nodes);
     let mut problem = Problem::new(Cause::Stall, nodes.clone(), length(stalls));
     problem.measure = Some(Measure::time(stall.lasted));

@@ -34,6 +34,18 @@ fn a_wrong_key_is_not_blamed_for_the_ring_before_its_restart() {
 }
 
 #[test]
+fn an_evicted_node_blames_no_healthy_one_for_its_stall() {
+    let seed = 93_966_000_437;
+    assert_eq!(play(seed..seed + 1, &diagnose).false_statements, [""; 0]);
+}
+
+#[test]
+fn packet_loss_that_has_just_ended_is_not_taken_for_a_low_mtu() {
+    let seed = 93_966_000_487;
+    assert_eq!(play(seed..seed + 1, &diagnose).false_statements, [""; 0]);
+}
+
+#[test]
 fn a_dead_unused_link_is_a_finding_within_seconds() {
     for (nodes, limit) in [(2, 3_000), (3, 4_000), (5, 6_000)] {
         let paths = (2..=nodes)
