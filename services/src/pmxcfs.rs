@@ -19,8 +19,8 @@
 //!
 //! A Proxmox host reports in each sync, and whenever it changes, whether its pmxcfs hangs. That is
 //! one byte, 0 or 1. In a sync, a second byte of 1 says that it is an incumbent. A third byte of 1 says
-//! that nobody should wait for its pmxcfs any longer. A [`ForkReport`] follows in postcard's format. A
-//! later release may append fields.
+//! that nobody should wait for its pmxcfs any longer. An optional [`LastGroup`] follows in postcard's
+//! format. A later release may append fields.
 
 mod feed;
 mod forks;
@@ -48,7 +48,7 @@ use votes::{Tally, VoteState, lease::QuorumLease};
 
 use self::{
     feed::Feed,
-    forks::{ForkReport, Forks},
+    forks::{Forks, LastGroup},
     leavers::Leavers,
     message::Message,
 };
@@ -138,7 +138,7 @@ impl Pmxcfs {
         let is_incumbent = is_intact && self.has_lease && self.may_have_votes();
         let hangs = u8::from(self.hung.contains(&this));
         let gives_up = false;
-        let rest = (is_incumbent, gives_up, self.forks.report());
+        let rest = (is_incumbent, gives_up, self.forks.last());
         self.is_host().then(|| codec::encode(hangs, &rest))
     }
 
@@ -154,8 +154,11 @@ impl Pmxcfs {
         if report.get(2) == Some(&1) {
             self.leavers.handle_given_up(sender.get());
         }
-        if let Some(Ok(forks)) = report.get(3..).map(postcard::from_bytes::<ForkReport>) {
-            self.forks.handle_report(sender.get(), forks);
+        if let Some(Ok(Some(group))) = report
+            .get(3..)
+            .map(postcard::from_bytes::<Option<LastGroup>>)
+        {
+            self.forks.learn(group);
         }
         // This node's own report may be outdated when it comes back.
         if sender != self.node {
@@ -192,10 +195,6 @@ impl Pmxcfs {
         if self.hosts.is_empty() {
             self.awaited.clear();
             return;
-        }
-        let witnesses = votes.tally().only(|it| self.forks.is_witness(it.node));
-        if witnesses.is_majority() {
-            self.forks.trust_witnesses();
         }
         self.leavers.follow(&self.group);
         // Leavers only delay the return of quorum. A group that still has it goes on without them.
@@ -304,6 +303,39 @@ impl Pmxcfs {
     }
 }
 
+/// The last group on stable storage.
+impl Pmxcfs {
+    /// Takes what [`Self::record_group`] has returned to an earlier incarnation.
+    pub(crate) fn restore(&mut self, stored: &[u8]) {
+        self.forks.restore(stored);
+    }
+
+    /// Notices that a new group can write. If this node is in it, returns the bytes to store. After
+    /// an absence, pmxcfs gets none of its writes before [`Self::handle_stored`].
+    pub(crate) fn record_group(&mut self, now: Instant, out: &mut Outbox) -> Option<Vec<u8>> {
+        if self.outcome != VoteOutcome::Enough || !self.forks.record(self.has_lease) {
+            return None;
+        }
+        // A node that has joined the ring during the exchange knows its result only from a report.
+        if self.is_host() {
+            self.send_report(false, out);
+        }
+        if !self.group.contains(&self.node.get()) {
+            return None;
+        }
+        if self.forks.take_absence() {
+            for feed in self.feeds.values_mut() {
+                feed.hold_until(now + STORE_WAIT_MAX);
+            }
+        }
+        Some(self.forks.to_stored())
+    }
+
+    pub(crate) fn handle_stored(&mut self) {
+        self.feeds.values_mut().for_each(Feed::release);
+    }
+}
+
 /// The local pmxcfs.
 impl Pmxcfs {
     /// Whether a pmxcfs is connected here, or in the group on any node.
@@ -408,19 +440,21 @@ impl Pmxcfs {
         }
         let hangs = self.feeds.values().any(|it| it.hung_for() >= REPORT_AFTER);
         let gives_up = self.leavers.poll_give_up(now, self.node.get());
-        // A node that has joined the ring during the exchange knows its result only from a report.
-        let has_new_group =
-            self.outcome == VoteOutcome::Enough && self.forks.record(self.has_lease);
-        if self.set_hung(self.node, hangs) || gives_up || (has_new_group && self.is_host()) {
-            let is_incumbent = false;
-            let report = (hangs, is_incumbent, gives_up, self.forks.report());
-            let report = codec::encode(Topic::Pmxcfs as u8, &report);
-            out.send(OrderedMessage::own(
-                Class::Control,
-                Guarantee::Agreed,
-                report,
-            ));
+        if self.set_hung(self.node, hangs) || gives_up {
+            self.send_report(gives_up, out);
         }
+    }
+
+    fn send_report(&self, gives_up: bool, out: &mut Outbox) {
+        let hangs = self.hung.contains(&self.node.get());
+        let is_incumbent = false;
+        let report = (hangs, is_incumbent, gives_up, self.forks.last());
+        let report = codec::encode(Topic::Pmxcfs as u8, &report);
+        out.send(OrderedMessage::own(
+            Class::Control,
+            Guarantee::Agreed,
+            report,
+        ));
     }
 
     /// Returns whether that is news.
@@ -467,6 +501,9 @@ impl Pmxcfs {
         feeds.chain(self.leavers.poll_timeout()).min()
     }
 }
+
+/// All members may be waiting for this one's pmxcfs, so a broken state directory must not stop it.
+const STORE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// A reload can keep a healthy pmxcfs busy for several seconds, and Proxmox' watchdog may reset the
 /// nodes that have waited for 45 s.

@@ -11,15 +11,20 @@
 //!
 //! Invariant: a state is demoted only after another one of the same exchange has been delivered,
 //! so it never wins. Only its sender's daemon decides, so all members compare the same states.
+//!
+//! Each member stores its group, so that it still knows after a restart which ones it has missed.
+//! A node that returns does so before its pmxcfs stores a write. If it forgot its return, it would
+//! take that write for one of the old branch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::mutant;
 use serde::{Deserialize, Serialize};
+use votes::StoredVotes;
 
 use super::message::{DEMOTED, Database, Details, Epoch, Message};
 
-/// What one daemon knows about the branches. It is lost in a restart.
+/// What one daemon knows about the branches.
 #[derive(Debug)]
 pub(super) struct Forks {
     node: u32,
@@ -28,8 +33,8 @@ pub(super) struct Forks {
     exchange: Exchange,
     last: Option<LastGroup>,
     knowledge: Knowledge,
-    /// The members of the ring whose knowledge is not [`Knowledge::Partial`].
-    witnesses: BTreeSet<u32>,
+    /// Whether there was a group without this node since the one that it has stored.
+    was_absent: bool,
 }
 
 /// The exchange of the present group.
@@ -47,7 +52,7 @@ struct Exchange {
 
 /// The last group that could write. Of two, the later one is the greater.
 #[derive(Clone, Debug, Default, Eq, Ord, PartialEq, PartialOrd, Deserialize, Serialize)]
-struct LastGroup {
+pub(super) struct LastGroup {
     ring: u64,
     /// Orders the groups of one ring.
     number: u64,
@@ -64,20 +69,13 @@ struct LastGroup {
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Knowledge {
-    /// The daemon has restarted, and its pmxcfs may have been in a later group than any it knows.
+    /// No group is stored, so the local pmxcfs may have been in a later group than any known one.
     Partial,
-    /// Its pmxcfs has not been in a later group than the last known one.
+    /// It has not been in a later group than the last known one.
     Complete,
     /// Two groups without a common member could write, for example under force. Both branches can
     /// have acknowledged writes, so the choice is left to pmxcfs.
     TwoQuorums,
-}
-
-/// What a Proxmox host tells the others.
-#[derive(Debug, Deserialize, Serialize)]
-pub(super) struct ForkReport {
-    is_witness: bool,
-    last: Option<LastGroup>,
 }
 
 /// What the daemons learn.
@@ -89,48 +87,47 @@ impl Forks {
             exchange: Exchange::default(),
             last: None,
             knowledge: Knowledge::Partial,
-            witnesses: BTreeSet::new(),
+            was_absent: false,
         }
     }
 
     pub(super) fn begin_sync(&mut self, ring: u64) {
         self.ring = ring;
-        self.witnesses.clear();
     }
 
-    pub(super) fn report(&self) -> ForkReport {
-        ForkReport {
-            is_witness: self.knowledge != Knowledge::Partial,
-            last: self.last.clone(),
+    pub(super) fn last(&self) -> Option<&LastGroup> {
+        self.last.as_ref()
+    }
+
+    /// Empty if the last group is too long. That erases the stored one, which is outdated.
+    pub(super) fn to_stored(&self) -> Vec<u8> {
+        let mut buffer = vec![0; StoredVotes::PMXCFS_GROUP_BYTES_MAX];
+        let bytes = postcard::to_slice(&(self.node, &self.last), &mut buffer);
+        bytes.unwrap_or_default().to_vec()
+    }
+
+    /// Ignores a group that was stored under another node id.
+    pub(super) fn restore(&mut self, stored: &[u8]) {
+        if let Ok((node, last)) = postcard::from_bytes::<(u32, _)>(stored)
+            && node == self.node
+        {
+            self.last = last;
+            self.knowledge = Knowledge::Complete;
         }
     }
 
-    pub(super) fn handle_report(&mut self, sender: u32, report: ForkReport) {
-        if report.is_witness {
-            self.witnesses.insert(sender);
-        }
-        if let Some(group) = report.last {
-            self.learn(group);
-        }
-    }
-
-    fn learn(&mut self, group: LastGroup) {
+    /// This group could write.
+    pub(super) fn learn(&mut self, group: LastGroup) {
         let known = self.last.take();
         if known.iter().any(|it| it.nodes.is_disjoint(&group.nodes)) {
             self.knowledge = Knowledge::TwoQuorums;
         }
         self.last = known.max(Some(group));
+        self.was_absent |= self.last.iter().any(|it| !it.nodes.contains(&self.node));
     }
 
-    pub(super) fn is_witness(&self, node: u32) -> bool {
-        self.witnesses.contains(&node)
-    }
-
-    /// The witnesses are a majority, so one of them has seen and reported the last group.
-    pub(super) fn trust_witnesses(&mut self) {
-        if self.knowledge == Knowledge::Partial {
-            self.knowledge = Knowledge::Complete;
-        }
+    pub(super) fn take_absence(&mut self) -> bool {
+        std::mem::take(&mut self.was_absent)
     }
 
     /// The group has changed, and has these nodes now. pmxcfs keeps the writes that it has queued.

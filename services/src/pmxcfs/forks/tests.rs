@@ -100,12 +100,22 @@ fn a_database_stays_demoted_until_it_is_replaced() {
 }
 
 #[test]
-fn a_restarted_daemon_believes_only_a_majority() {
-    let forks = &mut Forks::new(1);
-    forks.handle_report(2, after(&[ALL, OTHERS]).report());
-    assert!(!is_demoted(forks, 28, 21));
-    forks.trust_witnesses();
-    assert!(is_demoted(forks, 28, 21));
+fn a_restarted_daemon_knows_from_its_disk_what_it_has_missed() {
+    let is_demoted_with = |stored: &[u8]| {
+        let mut forks = Forks::new(1);
+        forks.restore(stored);
+        forks.learn(after(&[ALL, OTHERS]).last.expect("it was recorded"));
+        is_demoted(&mut forks, 28, 21)
+    };
+    assert!(is_demoted_with(&after(&[ALL]).to_stored()));
+    let later = &[(1, 20), (3, 21)];
+    assert!(!is_demoted_with(&after(&[ALL, OTHERS, later]).to_stored()));
+    assert!(!is_demoted_with(&[]));
+    let renumbered = Forks {
+        node: 3,
+        ..after(&[ALL])
+    };
+    assert!(!is_demoted_with(&renumbered.to_stored()));
 }
 
 #[test]

@@ -193,6 +193,7 @@ fn idle_cluster(nodes: NodeNumber) -> Testbed {
 
 /// `writer` begins four writes that do not reach the `deaf` nodes, which are then cut off. After
 /// `meanwhile`, the first of those takes a lock. All nodes must have it when the network has healed.
+/// In trial 2, all daemons restart before that.
 fn lock_after_burst(
     bed: &mut Testbed,
     trial: u32,
@@ -215,6 +216,11 @@ fn lock_after_burst(
     meanwhile(bed);
     let lock = format!("/etc/pve/priv/lock/trial-{trial}");
     bed.await_condition(deaf[0], &format!("mkdir {lock}"));
+    if trial == 2 {
+        for node in bed.nodes() {
+            bed.run(node, "systemctl restart corosync");
+        }
+    }
 
     bed.machines.network().heal();
     bed.machines.wait_ring(&bed.nodes());

@@ -58,6 +58,21 @@ fn unacknowledged_writes_undo_no_later_one() {
 }
 
 #[test]
+fn only_a_node_that_returns_waits_for_its_state_directory() {
+    let gaps = |do_hang| {
+        let mut round = plans::steady(plans::THREE, "kill:3:4:0");
+        round.state_dirs_hang = do_hang;
+        plans::gaps(&round)
+    };
+    let (usual, hung) = (gaps(false), gaps(true));
+    assert!(hung[0] < 2, "{hung:?}");
+    assert!(
+        (1..=3).contains(&(hung[2] - usual[2])),
+        "{usual:?} {hung:?}"
+    );
+}
+
+#[test]
 fn a_safe_message_reaches_its_sender_last() {
     plans::a_safe_message_reaches_its_sender_last();
 }

@@ -37,6 +37,10 @@ pub struct Round {
     write_pause_max: Duration,
     /// Who writes, and when.
     pub load: Load,
+    /// Whether a daemon that starts finds no group of pmxcfs in its state directory.
+    pub loses_stored_groups: bool,
+    /// Whether all state directories hang from the first fault on, while pmxcfs can still write.
+    pub state_dirs_hang: bool,
 }
 
 /// How the nodes write.
@@ -113,6 +117,8 @@ impl Round {
             event_time_max: Duration::from_micros(*dice.pick(&[50, 500, 5_000])),
             write_pause_max: Duration::from_millis(*dice.pick(&[120, 400, 1_000])),
             load: *dice.pick(&[Load::Steady, Load::Steady, Load::Burst]),
+            loses_stored_groups: false,
+            state_dirs_hang: false,
         }
     }
 

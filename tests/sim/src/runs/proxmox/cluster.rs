@@ -219,7 +219,13 @@ impl<'a> Cluster<'a> {
                 &[FaultKind::Crash, FaultKind::Restart, FaultKind::Power],
             );
             let world = &mut self.around.world;
+            if self.round.state_dirs_hang {
+                world.hang_disk(NAMES[node]);
+            }
             if world.nodes()[node].executive.is_none() && !is_kept_down {
+                if self.round.loses_stored_groups {
+                    world.lose_pmxcfs_group(node);
+                }
                 world.set_powered(node, true);
                 world.start(node);
             }
