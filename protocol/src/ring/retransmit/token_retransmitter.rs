@@ -46,6 +46,8 @@ pub(crate) struct TokenRetransmitter {
     lost_at: Option<Instant>,
     /// The token as it was forwarded, until the successor is known to have it.
     retained: Option<Retained>,
+    /// The link to the successor is denied, because a token was given up and has not come back.
+    denies_successor: bool,
     /// The last token that was sent twice, and the time of the last loss before it. The
     /// acknowledgement may come after the next token.
     sent_twice: Option<SentTwice>,
@@ -133,6 +135,7 @@ impl TokenRetransmitter {
             is_late: false,
             lost_at: None,
             retained: None,
+            denies_successor: false,
             sent_twice: None,
         }
     }
@@ -174,6 +177,12 @@ impl TokenRetransmitter {
     pub(crate) fn accept(&mut self, common: &mut Common, hop: u64) -> bool {
         if hop <= self.accepted {
             return false;
+        }
+        // All members have passed the token on, so none has acted on its copies, and the ring goes
+        // on. If the link stayed denied, no larger ring would ever seem to be connected.
+        if std::mem::take(&mut self.denies_successor) {
+            common.reach.set_responsive(self.successor());
+            common.damping.withdraw_stall();
         }
         self.is_late = false;
         // Only a token that was not held, and has made exactly one rotation, measures its time.
@@ -327,6 +336,7 @@ impl TokenRetransmitter {
     pub(crate) fn give_up(&mut self) {
         if let Some(retained) = &mut self.retained {
             retained.is_given_up = true;
+            self.denies_successor = true;
         }
     }
 
@@ -338,22 +348,13 @@ impl TokenRetransmitter {
             .map(|retained| retained.frame.clone())
     }
 
-    /// The token has arrived. If it was given up, the ring may go on all the same. A link that then
-    /// stayed denied would prevent any merge, because no larger ring would seem to be connected.
-    fn release(&mut self, common: &mut Common) {
-        common.timers.disarm(Timer::TokenRetransmit);
-        if self.retained.take().is_some_and(|it| it.is_given_up) {
-            common.reach.set_responsive(self.successor());
-            common.damping.withdraw_stall();
-        }
-    }
-
     /// The successor has the token with this counter, or a later one came back.
     pub(crate) fn on_arrived(&mut self, common: &mut Common, hop: u64) {
         if let Some(retained) = &self.retained
             && retained.hop <= hop
         {
-            self.release(common);
+            self.retained = None;
+            common.timers.disarm(Timer::TokenRetransmit);
         }
     }
 
@@ -371,7 +372,8 @@ impl TokenRetransmitter {
         if let Some(retained) = &self.retained
             && retained.seq < seq
         {
-            self.release(common);
+            self.retained = None;
+            common.timers.disarm(Timer::TokenRetransmit);
         }
     }
 
