@@ -57,13 +57,41 @@ impl ViewDeadline {
                 let ran_at = ring.visits.map_or(now, |visits| visits.last);
                 self.due = Some(due.max(ran_at + VIEW_LAG_MAX));
             }
-            // A verdict has ended the lease, and clients were told in time.
-            ViewProgress::Announced => self.due = None,
-            ViewProgress::Syncing | ViewProgress::Held(_) => {}
+            // A verdict has ended the lease, and clients were told in time. If only the arbiters'
+            // grant has run out, that verdict still needs the token.
+            ViewProgress::Announced if !lease.is_backed() => self.due = None,
+            ViewProgress::Syncing | ViewProgress::Held(_) | ViewProgress::Announced => {}
         }
     }
 
     pub(super) fn due(self) -> Option<Instant> {
         self.due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use votes::lease::Renewer;
+
+    use super::*;
+
+    #[test]
+    fn after_an_expired_grant_only_a_verdict_ends_the_deadline() {
+        let length = Duration::from_secs(3);
+        let end = Instant::ZERO + length;
+        let mut lease = QuorumLease::new(length);
+        lease.begin();
+        lease.set_arbiters_until(end);
+        lease.grant(Instant::ZERO, Renewer::Arbiters);
+        let mut deadline = ViewDeadline::default();
+        deadline.follow(Instant::ZERO, &lease, ViewProgress::Announced);
+        let due = deadline.due().expect("the lease can expire");
+
+        lease.handle_timeout(end);
+        deadline.follow(end, &lease, ViewProgress::Announced);
+        assert_eq!(deadline.due(), Some(due));
+        lease.deny();
+        deadline.follow(end, &lease, ViewProgress::Announced);
+        assert_eq!(deadline.due(), None);
     }
 }
