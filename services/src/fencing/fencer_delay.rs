@@ -87,7 +87,7 @@ mod tests {
         delay.start(Instant::ZERO, vec![client]);
         let event = Event::Cpg(cpg::Event::TotemConfigurationChange {
             ring: RingId { nodeid: 1, seq: 9 },
-            members: vec![1, 3].into(),
+            members: vec![1, 3],
         });
         assert!(delay.filter(Effect::Notify { client, event }).is_some());
     }

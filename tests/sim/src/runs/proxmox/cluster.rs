@@ -213,14 +213,14 @@ impl<'a> Cluster<'a> {
                 self.apply(fault, !before.contains(&fault));
             }
         }
-        for node in 0..self.round.nodes {
+        for (node, name) in NAMES[..self.round.nodes].iter().enumerate() {
             let is_kept_down = self.has(
                 node,
                 &[FaultKind::Crash, FaultKind::Restart, FaultKind::Power],
             );
             let world = &mut self.around.world;
             if self.round.state_dirs_hang {
-                world.hang_disk(NAMES[node]);
+                world.hang_disk(name);
             }
             if world.nodes()[node].executive.is_none() && !is_kept_down {
                 if self.round.loses_stored_groups {
