@@ -329,6 +329,8 @@ mutants! {
     MinorityStoresWrites,
     /// A database of pmxcfs that the cluster has left behind can win a merge.
     LongerBranchWins,
+    /// A restarted daemon trusts its stored group, even if its pmxcfs has the latest write.
+    RecordAloneDemotes,
     /// A sender gets its safe message back before the others know that it is stable.
     OwnSafeMessageFirst,
     /// A hung pmxcfs is never disconnected.

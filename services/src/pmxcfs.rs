@@ -310,9 +310,8 @@ impl Pmxcfs {
         self.forks.restore(stored);
     }
 
-    /// Notices that a new group can write. If this node is in it, returns the bytes to store. After
-    /// an absence, pmxcfs gets none of its writes before [`Self::handle_stored`].
-    pub(crate) fn record_group(&mut self, now: Instant, out: &mut Outbox) -> Option<Vec<u8>> {
+    /// Notices that a new group can write. If this node is in it, returns the bytes to store.
+    pub(crate) fn record_group(&mut self, out: &mut Outbox) -> Option<Vec<u8>> {
         if self.outcome != VoteOutcome::Enough || !self.forks.record(self.has_lease) {
             return None;
         }
@@ -320,19 +319,8 @@ impl Pmxcfs {
         if self.is_host() {
             self.send_report(false, out);
         }
-        if !self.group.contains(&self.node.get()) {
-            return None;
-        }
-        if self.forks.take_absence() {
-            for feed in self.feeds.values_mut() {
-                feed.hold_until(now + STORE_WAIT_MAX);
-            }
-        }
-        Some(self.forks.to_stored())
-    }
-
-    pub(crate) fn handle_stored(&mut self) {
-        self.feeds.values_mut().for_each(Feed::release);
+        let is_member = self.group.contains(&self.node.get());
+        is_member.then(|| self.forks.to_stored())
     }
 }
 
@@ -501,9 +489,6 @@ impl Pmxcfs {
         feeds.chain(self.leavers.poll_timeout()).min()
     }
 }
-
-/// All members may be waiting for this one's pmxcfs, so a broken state directory must not stop it.
-const STORE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// A reload can keep a healthy pmxcfs busy for several seconds, and Proxmox' watchdog may reset the
 /// nodes that have waited for 45 s.

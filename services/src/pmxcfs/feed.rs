@@ -33,8 +33,6 @@ pub(super) struct Feed {
     undecided: Vec<GroupEvent>,
     /// The memory that both take, in bytes.
     bytes: usize,
-    /// Until when the events of the group wait for the state directory.
-    held_until: Option<Instant>,
     /// What the last quorum event has said.
     was_told_quorate: bool,
     /// Where the last event was sent.
@@ -78,7 +76,6 @@ impl Feed {
             ready: VecDeque::new(),
             undecided: Vec::new(),
             bytes: 0,
-            held_until: None,
             was_told_quorate: false,
             channel: Channel::Quorum,
             sent: 1,
@@ -162,15 +159,6 @@ impl Feed {
         }
     }
 
-    /// Sends no event of the group before this time, or before [`release`](Self::release).
-    pub(super) fn hold_until(&mut self, end: Instant) {
-        self.held_until = Some(end);
-    }
-
-    pub(super) fn release(&mut self) {
-        self.held_until = None;
-    }
-
     /// Sends the decided events, each after the quorum that it had, and then the present quorum.
     pub(super) fn send(
         &mut self,
@@ -179,14 +167,13 @@ impl Feed {
         quorum: &mut Quorum,
         out: &mut Outbox,
     ) {
-        self.held_until.take_if(|end| *end <= now);
         let is_blocked = loop {
             // This also reaches a quorum connection that pmxcfs has just opened.
             quorum.overrule(&self.connections, self.was_told_quorate, out);
             let needed = self.ready.front().map_or(is_quorate, |it| it.is_quorate);
             let channel = if needed != self.was_told_quorate {
                 Channel::Quorum
-            } else if self.ready.is_empty() || self.held_until.is_some() {
+            } else if self.ready.is_empty() {
                 break false;
             } else {
                 Channel::Group
@@ -267,7 +254,7 @@ impl Feed {
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        self.query_at.into_iter().chain(self.held_until).min()
+        self.query_at
     }
 }
 

@@ -13,8 +13,8 @@
 //! so it never wins. Only its sender's daemon decides, so all members compare the same states.
 //!
 //! Each member stores its group, so that it still knows after a restart which ones it has missed.
-//! A node that returns does so before its pmxcfs stores a write. If it forgot its return, it would
-//! take that write for one of the old branch.
+//! Nobody waits for that, so a node can forget its return. The time of its last write then shows
+//! that its database is not the old branch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,8 +33,6 @@ pub(super) struct Forks {
     exchange: Exchange,
     last: Option<LastGroup>,
     knowledge: Knowledge,
-    /// Whether there was a group without this node since the one that it has stored.
-    was_absent: bool,
 }
 
 /// The exchange of the present group.
@@ -71,6 +69,8 @@ pub(super) struct LastGroup {
 enum Knowledge {
     /// No group is stored, so the local pmxcfs may have been in a later group than any known one.
     Partial,
+    /// The same is possible only if the last incarnation has failed to store its last group.
+    Restored,
     /// It has not been in a later group than the last known one.
     Complete,
     /// Two groups without a common member could write, for example under force. Both branches can
@@ -87,7 +87,6 @@ impl Forks {
             exchange: Exchange::default(),
             last: None,
             knowledge: Knowledge::Partial,
-            was_absent: false,
         }
     }
 
@@ -112,7 +111,7 @@ impl Forks {
             && node == self.node
         {
             self.last = last;
-            self.knowledge = Knowledge::Complete;
+            self.knowledge = Knowledge::Restored;
         }
     }
 
@@ -123,11 +122,6 @@ impl Forks {
             self.knowledge = Knowledge::TwoQuorums;
         }
         self.last = known.max(Some(group));
-        self.was_absent |= self.last.iter().any(|it| !it.nodes.contains(&self.node));
-    }
-
-    pub(super) fn take_absence(&mut self) -> bool {
-        std::mem::take(&mut self.was_absent)
     }
 
     /// The group has changed, and has these nodes now. pmxcfs keeps the writes that it has queued.
@@ -189,8 +183,8 @@ impl Forks {
     /// The carriers in the group, if this node is known not to be one.
     fn carriers_ahead(&self) -> impl Iterator<Item = u32> {
         let last = self.last.as_ref();
-        let missed =
-            last.filter(|it| self.knowledge == Knowledge::Complete && !it.is_carrier(self.node));
+        let is_known = matches!(self.knowledge, Knowledge::Restored | Knowledge::Complete);
+        let missed = last.filter(|it| is_known && !it.is_carrier(self.node));
         let nodes = self.exchange.nodes.iter().copied();
         nodes.filter(move |node| missed.is_some_and(|it| it.is_carrier(*node)))
     }
@@ -215,6 +209,14 @@ impl Forks {
         };
         // If the others have written nothing, this database only adds writes to theirs.
         if best.version <= fork_point || best == own {
+            return false;
+        }
+        // A branch that was left behind ends before the other one. The writes after a forgotten
+        // return come later.
+        if self.knowledge == Knowledge::Restored && own.written_at() >= best.written_at() {
+            if mutant!(RecordAloneDemotes) {
+                return own.version >= best.version;
+            }
             return false;
         }
         // A lower version loses anyway.

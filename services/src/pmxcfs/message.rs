@@ -10,6 +10,7 @@
 //! | 16..32 | epoch    | in kinds 1 and 2: names the exchange                    |
 //! | 32..40 | version  | in kind 2: starts at 1, and grows by one with each write |
 //! | 40..64 | details  | in kind 2: the last writer, its time, and some sizes    |
+//! | 52..56 | time     | in the details                                          |
 
 use bytes::{Bytes, BytesMut};
 
@@ -29,6 +30,13 @@ pub(super) type Epoch = [u8; 16];
 pub(super) struct Database {
     pub(super) version: u64,
     pub(super) details: Details,
+}
+
+impl Database {
+    /// The Unix time of the last write in seconds, by its sender's clock.
+    pub(super) fn written_at(&self) -> u32 {
+        u32::from_ne_bytes(field(&self.details, 12).expect("the details have 24 bytes"))
+    }
 }
 
 /// Tells databases of one version apart.

@@ -99,14 +99,29 @@ fn a_database_stays_demoted_until_it_is_replaced() {
     assert!(!is_demoted(forks, 30, 29));
 }
 
+/// The last write of node 1 has the time that `database` gives to the version `time`.
+fn is_demoted_after_restart(stored: &[u8], time: u8) -> bool {
+    let mut forks = Forks::new(1);
+    forks.restore(stored);
+    forks.learn(after(&[ALL, OTHERS]).last.expect("it was recorded"));
+    start(&mut forks, &[(1, 28), (2, 21)]);
+    let own = Database {
+        version: 28,
+        ..database(time)
+    };
+    forks.must_demote(EPOCH, own)
+}
+
+#[test]
+fn a_record_demotes_only_the_database_with_the_older_write() {
+    let stored = after(&[ALL]).to_stored();
+    let results = [20, 21, 22].map(|time| is_demoted_after_restart(&stored, time));
+    assert_eq!(results, [true, false, false]);
+}
+
 #[test]
 fn a_restarted_daemon_knows_from_its_disk_what_it_has_missed() {
-    let is_demoted_with = |stored: &[u8]| {
-        let mut forks = Forks::new(1);
-        forks.restore(stored);
-        forks.learn(after(&[ALL, OTHERS]).last.expect("it was recorded"));
-        is_demoted(&mut forks, 28, 21)
-    };
+    let is_demoted_with = |stored: &[u8]| is_demoted_after_restart(stored, 20);
     assert!(is_demoted_with(&after(&[ALL]).to_stored()));
     let later = &[(1, 20), (3, 21)];
     assert!(!is_demoted_with(&after(&[ALL, OTHERS, later]).to_stored()));

@@ -35,6 +35,7 @@ pub(super) fn tests() -> Vec<Test> {
         [MACHINES, DISKS] a_writer_that_is_cut_off_loses_no_write,
         [MACHINES] a_minority_of_five_nodes_undoes_no_lock,
         [MACHINES] unacknowledged_writes_undo_no_later_lock,
+        [MACHINES] a_return_that_was_not_stored_loses_no_write,
         [MACHINES] local_edits_win_only_if_they_are_far_ahead,
         [MACHINES] pmxcfs_rejoins_after_a_stall_of_its_daemon,
     ]
@@ -158,6 +159,29 @@ fn unacknowledged_writes_undo_no_later_lock() {
         1,
         "journalctl --unit corosync | grep 'their database will replace this one'",
     );
+}
+
+/// Node 1 returns while node 2 is away, and cannot store that. It restarts, and meets only node 2.
+fn a_return_that_was_not_stored_loses_no_write() {
+    const STOP: &str = "systemctl stop pve-cluster corosync";
+    const START: &str = "systemctl start corosync pve-cluster";
+    let mut bed = idle_cluster(3);
+    bed.run(1, STOP);
+    bed.await_condition(2, "mkdir /etc/pve/priv/first");
+    bed.run(2, STOP);
+    // The daemon can then no longer replace its record.
+    bed.run(1, "mkdir /var/lib/corosync/.votes.new");
+    bed.run(1, START);
+    bed.await_condition(1, "mkdir /etc/pve/priv/second");
+    bed.run(1, STOP);
+    bed.run(3, STOP);
+    bed.run(1, "rmdir /var/lib/corosync/.votes.new");
+    bed.run(1, START);
+    bed.run(2, START);
+    for node in [1, 2] {
+        bed.await_condition(node, "timeout 5 touch /etc/pve/nudges/0");
+        bed.run(node, "ls /etc/pve/priv/first /etc/pve/priv/second");
+    }
 }
 
 /// The price of that rule, and its limit: see decision 0032.

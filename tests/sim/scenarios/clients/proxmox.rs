@@ -58,18 +58,18 @@ fn unacknowledged_writes_undo_no_later_one() {
 }
 
 #[test]
-fn only_a_node_that_returns_waits_for_its_state_directory() {
-    let gaps = |do_hang| {
-        let mut round = plans::steady(plans::THREE, "kill:3:4:0");
-        round.state_dirs_hang = do_hang;
+fn a_hung_state_directory_delays_no_write() {
+    let gaps = |hung: &[usize]| {
+        let mut round = plans::steady(plans::THREE, "kill:3:4:0 cut:3:0.01:30");
+        round.hung_state_dirs = hung.to_vec();
         plans::gaps(&round)
     };
-    let (usual, hung) = (gaps(false), gaps(true));
-    assert!(hung[0] < 2, "{hung:?}");
-    assert!(
-        (1..=3).contains(&(hung[2] - usual[2])),
-        "{usual:?} {hung:?}"
-    );
+    assert_eq!(gaps(&[0, 1, 2]), gaps(&[]));
+}
+
+#[test]
+fn a_return_that_was_not_stored_loses_no_write() {
+    plans::a_node_forgets_its_return();
 }
 
 #[test]

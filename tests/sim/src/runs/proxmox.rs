@@ -39,8 +39,9 @@ pub struct Round {
     pub load: Load,
     /// Whether a daemon that starts finds no group of pmxcfs in its state directory.
     pub loses_stored_groups: bool,
-    /// Whether all state directories hang from the first fault on, while pmxcfs can still write.
-    pub state_dirs_hang: bool,
+    /// The indices of the nodes whose state directories hang until the last fault ends, while
+    /// pmxcfs can still write.
+    pub hung_state_dirs: Vec<usize>,
 }
 
 /// How the nodes write.
@@ -83,7 +84,8 @@ const RECOVERY_MAX: Duration = Duration::from_secs(30);
 impl Round {
     /// The round of a seed. Of four seeds, two have three nodes, one has five, and one has two and
     /// a third vote: an arbiter in the first 16 of 32 seeds, and corosync-qdevice in the rest. The
-    /// first four of eight have the timeouts of the file that pvecm writes.
+    /// first four of eight have the timeouts of the file that pvecm writes. Near the end of each 512
+    /// seeds, one state directory hangs.
     pub fn draw(seed: u64) -> Self {
         let mut dice = Rng::new(seed);
         let nodes = [3, 3, 5, 2][(seed % 4) as usize];
@@ -118,7 +120,9 @@ impl Round {
             write_pause_max: Duration::from_millis(*dice.pick(&[120, 400, 1_000])),
             load: *dice.pick(&[Load::Steady, Load::Steady, Load::Burst]),
             loses_stored_groups: false,
-            state_dirs_hang: false,
+            hung_state_dirs: (0..nodes)
+                .filter(|node| *node as u64 == 15 - seed / 32 % 16)
+                .collect(),
         }
     }
 

@@ -120,7 +120,11 @@ impl World {
 
     /// Disks that hang complete their pending writes.
     pub fn fix_disks(&mut self) {
-        for index in 0..self.nodes.len() {
+        self.fix_disks_except(&[]);
+    }
+
+    pub(crate) fn fix_disks_except(&mut self, indices: &[usize]) {
+        for index in (0..self.nodes.len()).filter(|it| !indices.contains(it)) {
             let node = &mut self.nodes[index];
             if node.disk_free == Instant::NEVER {
                 node.disk_free = self.now;

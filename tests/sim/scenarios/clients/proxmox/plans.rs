@@ -72,6 +72,18 @@ pub(crate) fn a_minority_returns_to_an_idle_majority() {
     }
 }
 
+/// Node 1 returns while node 2 is down, and cannot store that. It restarts, and meets only node 2.
+pub(crate) fn a_node_forgets_its_return() {
+    for restarts in ["", "crash:1:1:30"] {
+        let faults = format!("power:1:20:0 power:2:35:15 {restarts} crash:1:1:45 power:3:30:45");
+        for time in 0..10 {
+            let mut round = steady(THREE + 8 * time, &faults);
+            round.hung_state_dirs = vec![0];
+            gaps(&round);
+        }
+    }
+}
+
 /// Only node 1 stores the last writes of node 3. The others then make a single one without it.
 pub(crate) fn the_longer_branch_returns() {
     for absence in [

@@ -200,6 +200,12 @@ impl<'a> Cluster<'a> {
         else {
             return;
         };
+        let is_over = self.round.faults.iter().all(|fault| fault.end() <= time);
+        let hung: &[usize] = if is_over {
+            &[]
+        } else {
+            &self.round.hung_state_dirs
+        };
         let mut active = self.round.faults.clone();
         active.retain(|fault| fault.is_active(time));
         let before = std::mem::replace(&mut self.active, active);
@@ -208,7 +214,7 @@ impl<'a> Cluster<'a> {
                 .world
                 .tell(|| format!("faults: {:?}", self.active));
             self.around.world.heal();
-            self.around.world.fix_disks();
+            self.around.world.fix_disks_except(hung);
             for fault in self.active.clone() {
                 self.apply(fault, !before.contains(&fault));
             }
@@ -219,15 +225,15 @@ impl<'a> Cluster<'a> {
                 &[FaultKind::Crash, FaultKind::Restart, FaultKind::Power],
             );
             let world = &mut self.around.world;
-            if self.round.state_dirs_hang {
-                world.hang_disk(name);
-            }
             if world.nodes()[node].executive.is_none() && !is_kept_down {
                 if self.round.loses_stored_groups {
                     world.lose_pmxcfs_group(node);
                 }
                 world.set_powered(node, true);
                 world.start(node);
+            }
+            if hung.contains(&node) {
+                world.hang_disk(name);
             }
         }
     }
