@@ -20,7 +20,7 @@
 //! A Proxmox host reports in each sync, and whenever it changes, whether its pmxcfs hangs. That is
 //! one byte, 0 or 1. In a sync, a second byte of 1 says that it is an incumbent. A third byte of 1 says
 //! that nobody should wait for its pmxcfs any longer. An optional [`LastGroup`] follows in postcard's
-//! format. A later release may append fields.
+//! format, and in a sync a [`leavers::SyncReport`]. A later release may append fields.
 
 mod feed;
 mod forks;
@@ -117,6 +117,8 @@ impl Pmxcfs {
     /// Proxmox is installed here, so this node's vote counts only while its pmxcfs is in the group.
     pub(crate) fn set_installed(&mut self) {
         self.hosts.insert(self.node.get());
+        // Its pmxcfs may have left with the last incarnation.
+        self.leavers.add_writer(self.node.get());
     }
 
     /// The members whose pmxcfs is not in the group, if only that keeps it from having quorum.
@@ -132,13 +134,14 @@ impl Pmxcfs {
         self.hosts.retain(|node| *node == this);
         self.hung.retain(|node| *node == this);
         self.incumbents.clear();
-        self.leavers = Leavers::default();
+        let had_votes = self.outcome != VoteOutcome::TooFew;
+        let leavers = self.leavers.begin_sync(this, &self.group, had_votes);
         self.forks.begin_sync(ring.seq.0);
         // An incumbent: its pmxcfs could write until now, and the ring has lost no member.
         let is_incumbent = is_intact && self.has_lease && self.may_have_votes();
         let hangs = u8::from(self.hung.contains(&this));
         let gives_up = false;
-        let rest = (is_incumbent, gives_up, self.forks.last());
+        let rest = (is_incumbent, gives_up, self.forks.last(), leavers);
         self.is_host().then(|| codec::encode(hangs, &rest))
     }
 
@@ -154,11 +157,14 @@ impl Pmxcfs {
         if report.get(2) == Some(&1) {
             self.leavers.handle_given_up(sender.get());
         }
-        if let Some(Ok(Some(group))) = report
-            .get(3..)
-            .map(postcard::from_bytes::<Option<LastGroup>>)
-        {
+        let rest = report.get(3..).unwrap_or_default();
+        let (last, rest): (Option<LastGroup>, _) =
+            postcard::take_from_bytes(rest).unwrap_or_default();
+        if let Some(group) = last {
             self.forks.learn(group);
+        }
+        if let Ok(leavers) = postcard::from_bytes(rest) {
+            self.leavers.handle_report(sender.get(), leavers);
         }
         // This node's own report may be outdated when it comes back.
         if sender != self.node {
@@ -197,11 +203,11 @@ impl Pmxcfs {
             return;
         }
         self.leavers.follow(&self.group);
-        // Leavers only delay the return of quorum. A group that still has it goes on without them.
-        let awaits_leavers = self.outcome == VoteOutcome::TooFew && !self.leavers.is_empty();
-        if !awaits_leavers {
-            self.outcome = VoteOutcome::of_some(votes, &self.tally(votes, |_| true));
-        }
+        self.outcome = if self.leavers.are_awaited() {
+            VoteOutcome::TooFew
+        } else {
+            VoteOutcome::of_some(votes, &self.tally(votes, |_| true))
+        };
         // Hosts that have joined the ring ahead of their pmxcfs do not end the incumbents' quorum.
         if self.outcome == VoteOutcome::TooFew
             && self.has_incumbents(votes, |node| self.group.contains(&node))
@@ -210,9 +216,8 @@ impl Pmxcfs {
         } else {
             self.incumbents.clear();
         }
-        if self.outcome != VoteOutcome::TooFew {
-            self.leavers.handle_quorum(&self.group);
-        }
+        let has_votes = self.outcome != VoteOutcome::TooFew;
+        self.leavers.handle_count(&self.group, has_votes);
         let this = self.node.get();
         let pair = |other| {
             votes

@@ -31,6 +31,29 @@ fn a_restart_of_pmxcfs_on_all_nodes_loses_no_write() {
     plans::the_last_writer_returns_last();
 }
 
+/// Three of five are back, and wait for the last writer. Then node 5 joins the ring.
+#[test]
+fn a_new_ring_does_not_end_the_wait_for_the_last_writer() {
+    let unread = (1..=3).map(|node| format!("hang:{node}:2.5:2 kill:{node}:1:4 "));
+    let faults = unread.collect::<String>() + "kill:4:12:4 restart:5:10:0";
+    plans::gaps(&plans::steady(plans::FIVE, &faults));
+}
+
+#[test]
+fn a_new_ring_does_not_wait_again_for_a_dead_pmxcfs() {
+    let gaps = plans::gaps(&plans::steady(plans::THREE, "restart:2:20:0 kill:3:50:1"));
+    assert!(gaps[0] < 28, "{gaps:?}");
+}
+
+/// The ring changes before the first pmxcfs is back.
+#[test]
+fn a_restart_of_all_daemons_loses_no_write() {
+    let faults = "restart:1:1:0 restart:2:1:0.001 restart:3:1:0.01";
+    for time in 0..50 {
+        plans::gaps(&Round::with_faults(plans::THREE + 4 * time, faults));
+    }
+}
+
 #[test]
 fn a_pmxcfs_that_stays_away_is_awaited_for_a_limited_time() {
     let gaps = plans::gaps(&plans::steady(plans::THREE, "kill:2:1:0 kill:3:40:0"));

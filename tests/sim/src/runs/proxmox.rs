@@ -66,7 +66,7 @@ pub struct RoundResult {
 /// The limits of the promise in `docs/reference/guarantees.md`. None applies to a single fault.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Excuse {
-    /// Each member of the next group that was sent the write crashed or hung before it had stored it.
+    /// Each member of the next group that was sent the write stopped, crashed or hung before storing it.
     NotStored,
     /// The second fault struck while the write was being delivered, and cost those members their
     /// quorum before they had stored it. Decision 0031 has an example.
