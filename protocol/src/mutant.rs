@@ -329,7 +329,7 @@ mutants! {
     MinorityStoresWrites,
     /// A database of pmxcfs that the cluster has left behind can win a merge.
     LongerBranchWins,
-    /// A restarted daemon trusts its stored group, even if its pmxcfs has the latest write.
+    /// A daemon trusts the stored groups, even if its pmxcfs has the latest write.
     RecordAloneDemotes,
     /// A sender gets its safe message back before the others know that it is stable.
     OwnSafeMessageFirst,

@@ -69,9 +69,7 @@ pub(super) struct LastGroup {
 enum Knowledge {
     /// No group is stored, so the local pmxcfs may have been in a later group than any known one.
     Partial,
-    /// The same is possible only if the last incarnation has failed to store its last group.
-    Restored,
-    /// It has not been in a later group than the last known one.
+    /// It has not been in a later group than the last known one, unless that was not stored.
     Complete,
     /// Two groups without a common member could write, for example under force. Both branches can
     /// have acknowledged writes, so the choice is left to pmxcfs.
@@ -111,7 +109,7 @@ impl Forks {
             && node == self.node
         {
             self.last = last;
-            self.knowledge = Knowledge::Restored;
+            self.knowledge = Knowledge::Complete;
         }
     }
 
@@ -183,8 +181,8 @@ impl Forks {
     /// The carriers in the group, if this node is known not to be one.
     fn carriers_ahead(&self) -> impl Iterator<Item = u32> {
         let last = self.last.as_ref();
-        let is_known = matches!(self.knowledge, Knowledge::Restored | Knowledge::Complete);
-        let missed = last.filter(|it| is_known && !it.is_carrier(self.node));
+        let missed =
+            last.filter(|it| self.knowledge == Knowledge::Complete && !it.is_carrier(self.node));
         let nodes = self.exchange.nodes.iter().copied();
         nodes.filter(move |node| missed.is_some_and(|it| it.is_carrier(*node)))
     }
@@ -213,7 +211,7 @@ impl Forks {
         }
         // A branch that was left behind ends before the other one. The writes after a forgotten
         // return come later.
-        if self.knowledge == Knowledge::Restored && own.written_at() >= best.written_at() {
+        if own.written_at() >= best.written_at() {
             if mutant!(RecordAloneDemotes) {
                 return own.version >= best.version;
             }

@@ -4,10 +4,11 @@ use super::*;
 
 const EPOCH: Epoch = [1; 16];
 
+/// The longer of two databases has the older last write.
 fn database(version: u8) -> Database {
     Database {
         version: version.into(),
-        details: [version; 24],
+        details: [u8::MAX - version; 24],
     }
 }
 
@@ -115,13 +116,13 @@ fn is_demoted_after_restart(stored: &[u8], time: u8) -> bool {
 #[test]
 fn a_record_demotes_only_the_database_with_the_older_write() {
     let stored = after(&[ALL]).to_stored();
-    let results = [20, 21, 22].map(|time| is_demoted_after_restart(&stored, time));
+    let results = [22, 21, 20].map(|time| is_demoted_after_restart(&stored, time));
     assert_eq!(results, [true, false, false]);
 }
 
 #[test]
 fn a_restarted_daemon_knows_from_its_disk_what_it_has_missed() {
-    let is_demoted_with = |stored: &[u8]| is_demoted_after_restart(stored, 20);
+    let is_demoted_with = |stored: &[u8]| is_demoted_after_restart(stored, 28);
     assert!(is_demoted_with(&after(&[ALL]).to_stored()));
     let later = &[(1, 20), (3, 21)];
     assert!(!is_demoted_with(&after(&[ALL, OTHERS, later]).to_stored()));

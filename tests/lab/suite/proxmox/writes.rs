@@ -194,6 +194,8 @@ fn local_edits_win_only_if_they_are_far_ahead() {
         bed.run(3, "systemd-run --collect --unit=local-pmxcfs pmxcfs -f -l");
         bed.await_condition(3, &format!("mkdir {parent}/local"));
         bed.run(3, &format!("cd {parent}/local && mkdir $(seq {edits})"));
+        // The times of writes are compared in whole seconds.
+        bed.observe(Duration::from_secs(1));
         bed.await_condition(1, &format!("mkdir {parent}/cluster"));
         bed.run(
             3,
