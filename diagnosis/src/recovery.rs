@@ -155,8 +155,8 @@ fn join_reboot(
         // It may have hung until it was fenced, so a loss of power is not known.
         let target = timeline.names.label(target);
         problem.text = format!("{target} fell silent, and has rebooted since");
-        let check = format!("on {target}, `journalctl -b -1 -e` shows its last messages");
-        problem.check(format!("{check}; {WHY_FENCED}"));
+        let check = "`journalctl -b -1 -e` shows the last messages before the reboot";
+        problem.check_there(format!("{check}; {WHY_FENCED}"));
         return;
     }
     let reboot = incidents.remove(index);

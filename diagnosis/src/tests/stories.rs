@@ -289,6 +289,17 @@ fn the_reboot_of_a_fenced_node_is_not_taken_for_the_cause() {
 }
 
 #[test]
+fn the_advice_after_a_fencing_names_its_node_once() {
+    let mut cluster = Cluster::new(3);
+    cluster.lose(10.0, &[1, 2], &[3], PeerLoss::Silent);
+    cluster.start(3, 70.0, PreviousRun::MachineRestarted, Some(9.0));
+    cluster.heal(71.0);
+    let incident = diagnose(&cluster.fenced(15.0)).incidents.remove(0);
+    let advice = incident.problem.advice.text;
+    assert!(advice.starts_with("on node 3: `journalctl"), "{advice}");
+}
+
+#[test]
 fn the_survivor_of_a_split_pair_tells_who_was_missing() {
     for (fenced, survivor) in [(1, 2), (2, 1)] {
         let mut cluster = Cluster::new(2);
