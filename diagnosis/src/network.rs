@@ -92,11 +92,13 @@ fn link_down<'a>(timeline: &Timeline<'a>, span: &Span<'a>) -> Option<Symptom<'a>
     // When a peer fails, its links go down one after the other. That is no fault of the first one.
     let mut losses = timeline.rows_of(span.row.node, Kind::PeerDown);
     let peer = timeline.peer(span.row.node, span.about);
+    let lasted = timeline.lasted(span.row.at, span.end);
     let may_be_the_peer = match span.end {
         End::Open => !peer.is_some_and(|peer| peer.links.iter().any(works)),
-        End::At(end) => losses.any(|row| row.at == end),
+        // An idle link is noticed up to a third of its timeout later. A paused peer may be back by then.
+        End::At(end) => lasted <= timeline.link_timeout() / 2 || losses.any(|row| row.at == end),
     };
-    if may_be_the_peer && timeline.lasted(span.row.at, span.end) <= timeline.link_timeout() {
+    if may_be_the_peer && lasted <= timeline.link_timeout() {
         return None;
     }
     Some(Symptom::during(Cause::LinkDown, span).since(span.row.at - timeline.link_timeout()))

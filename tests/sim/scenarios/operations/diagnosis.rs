@@ -46,6 +46,12 @@ fn packet_loss_that_has_just_ended_is_not_taken_for_a_low_mtu() {
 }
 
 #[test]
+fn a_peer_that_resumes_between_the_timeouts_of_its_links_has_no_dead_link() {
+    let seed = 96_674_500_018;
+    assert_eq!(play(seed..seed + 1, &diagnose).false_statements, [""; 0]);
+}
+
+#[test]
 fn a_dead_unused_link_is_a_finding_within_seconds() {
     for (nodes, limit) in [(2, 3_000), (3, 4_000), (5, 6_000)] {
         let paths = (2..=nodes)
