@@ -49,6 +49,12 @@ pub(crate) fn the_writer_is_cut_off() {
     play(THREE, 4, "cut:1:9:0");
     play(FIVE, 1, "split:1:9:0");
     play(PAIR, 2, "cut:2:9:0");
+    // A steady writer seldom has a write in flight at the moment of the cut.
+    for time in 0..8 {
+        let mut round = Round::with_faults(THREE + 8 * time, "cut:1:9:0");
+        round.load = Load::Burst;
+        gaps(&round);
+    }
 }
 
 /// Each node has formed a ring of its own, and still has its lease.
