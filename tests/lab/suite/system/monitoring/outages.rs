@@ -118,14 +118,20 @@ fn a_dead_switch_is_one_incident() {
         links: 2,
         ..with_conf(3_000)
     });
-    for number in 1..=8 {
-        for peer in (1..=8).filter(|peer| *peer != number) {
-            let link = format!("corosync_link_up{{node=\"{peer}\",link=\"1\"}} 1");
-            wait_metric(&cluster, number, &link);
+    let wait_for_all_paths = |value: u8| {
+        for number in 1..=8 {
+            for peer in (1..=8).filter(|peer| *peer != number) {
+                let link = format!("corosync_link_up{{node=\"{peer}\",link=\"1\"}} {value}");
+                wait_metric(&cluster, number, &link);
+            }
         }
-    }
+    };
+    wait_for_all_paths(1);
     cluster.network().lose_on(1, 100);
     wait_for(&cluster, 1, "doctor", &["link 1 between all nodes is down"]);
+    wait_for_all_paths(0);
+    // If a link is back within half a second, its peer may only have been paused.
+    last(Instant::now(), Duration::from_secs(1));
     cluster.network().heal();
     let text = wait_for(&cluster, 1, "history", &["between all nodes was down"]);
     assert_eq!(text.matches("was down; another link").count(), 1, "{text}");
