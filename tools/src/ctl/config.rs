@@ -72,8 +72,6 @@ pub(crate) struct Force {
     pub(crate) is_set: bool,
 }
 
-const APPLIED: &str = "all nodes use the new configuration";
-
 /// How long a removed node may take to leave.
 const LEAVE_MAX: Duration = Duration::from_secs(3);
 
@@ -107,7 +105,10 @@ fn change(
     if let Some(exit) = file.refuse_local(as_json) {
         return Ok(exit);
     }
-    file.apply(daemon, force, as_json, APPLIED)
+    match file.distribute(daemon, force, as_json)? {
+        Some(exit) => Ok(exit),
+        None => report(daemon, as_json, file.who_uses_it()),
+    }
 }
 
 /// Prints the value in use.
@@ -140,6 +141,8 @@ pub(super) struct File {
     pub(super) state: NodeState,
     /// The node that the change removes.
     pub(super) removed: Option<u32>,
+    /// The listed nodes that may have missed the change. Empty until it is distributed.
+    absent: Vec<u32>,
     owner: FileOwner,
 }
 
@@ -241,6 +244,7 @@ impl File {
             text,
             state,
             removed: None,
+            absent: Vec::new(),
             owner: FileOwner::Daemon,
         })
     }
@@ -330,23 +334,42 @@ impl File {
         }))
     }
 
+    /// The listed nodes that were no members when the file was read, or are none now. A node can
+    /// fail while the editor is open, and one that has just failed is still a member for a while.
+    fn absent_nodes(&self, daemon: &Daemon) -> Vec<u32> {
+        // The daemon of a removed node no longer answers.
+        let now = daemon.admin().node().ok();
+        let is_absent = |node: &u32| {
+            let mut states = now.iter().chain([&self.state]);
+            states.any(|state| !state.is_member(*node))
+        };
+        let listed = self.text.nodes();
+        let numbers = listed.iter().filter_map(|node| self.number(node));
+        numbers.filter(is_absent).collect()
+    }
+
     /// A file without a version is never replaced, so an absent node will not catch up.
     fn warn_of_nodes_left_behind(&self) {
         if self.before.version() > 0 {
             return;
         }
-        for listed in self.text.nodes() {
-            if let Some(node) = self.number(&listed)
-                && self.state.nodes.contains_key(&node)
-                && !self.state.is_member(node)
-            {
-                crate::say(&format!(
-                    "warning: {} is absent, and gets no changes while its file has no \
-                     config_version: copy {} there before it returns",
-                    self.state.label(node),
-                    self.path.display()
-                ));
-            }
+        let was_listed = |node: &&u32| self.state.nodes.contains_key(node);
+        for &node in self.absent.iter().filter(was_listed) {
+            crate::say(&format!(
+                "warning: {} is absent, and gets no changes while its file has no \
+                 config_version: copy {} there before it returns",
+                self.state.label(node),
+                self.path.display()
+            ));
+        }
+    }
+
+    /// What to print after the text has been distributed.
+    const fn who_uses_it(&self) -> &'static str {
+        if self.absent.is_empty() {
+            "all nodes use the new configuration"
+        } else {
+            "all nodes of the ring use the new configuration"
         }
     }
 
@@ -433,6 +456,7 @@ impl File {
             FileOwner::Proxmox => cluster_file::replace(daemon, &self.before, &self.text)?,
         };
         if result.is_ok() {
+            self.absent = self.absent_nodes(daemon);
             self.warn_of_nodes_left_behind();
         }
         match result {
@@ -590,7 +614,7 @@ fn edit(daemon: &Daemon, force: Force, as_json: bool) -> Result<Exit, Failure> {
         Some(_) => say(&format!("your changes are saved in {shown}")),
     }
     match exit {
-        None => report(daemon, as_json, APPLIED),
+        None => report(daemon, as_json, file.who_uses_it()),
         Some(exit) => Ok(exit),
     }
 }

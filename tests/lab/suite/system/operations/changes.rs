@@ -13,7 +13,7 @@ use std::{
     fs,
     io::{BufRead as _, BufReader},
     os::unix::fs::symlink,
-    process::Command,
+    process::{Command, Stdio},
 };
 
 use corosync_client::admin::Remedy;
@@ -38,6 +38,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [Need::Qdevice] the_dead_one_of_two_nodes_with_a_device_is_removed_only_by_force,
         [Need::Qdevice] corosync_qdevice_keeps_voting_through_changes,
         [] nodes_that_are_listed_too_early_cost_no_quorum,
+        [] a_node_that_fails_during_an_edit_is_named,
         [] a_machine_that_joins_and_never_starts_costs_no_quorum,
         [] a_wrong_file_that_a_minority_has_reloaded_leaves_no_trace,
         [] a_forced_removal_gives_the_last_of_three_nodes_quorum,
@@ -102,6 +103,23 @@ fn nodes_that_are_listed_too_early_cost_no_quorum() {
     story.expect_whole(THREE);
     story.restart(THREE);
     story.expect_whole(THREE);
+}
+
+fn a_node_that_fails_during_an_edit_is_named() {
+    // It waits for the end of its input.
+    const EDITOR: &str = "echo open; cat; sed -i '/^keyfile/a max_messages = 20'";
+    let mut story = Story::begin(3, &listing(THREE));
+    let mut command = story.command(1, "corosyncctl config edit");
+    command.env("EDITOR", EDITOR).stdin(Stdio::piped());
+    let mut tool = command.spawn().expect("run a tool");
+    let mut output = BufReader::new(tool.stdout.as_mut().expect("a pipe"));
+    output.read_line(&mut String::new()).expect("read a line");
+    story.kill(&[3]);
+    story.expect([Ring::quorate(&[1, 2])]);
+
+    let text = Answer::of(tool).succeeded();
+    assert!(text.contains("all nodes of the ring use"), "{text}");
+    assert!(text.contains("node 3 \"node3\" is absent"), "{text}");
 }
 
 fn a_machine_that_joins_and_never_starts_costs_no_quorum() {
