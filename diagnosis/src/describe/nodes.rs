@@ -235,7 +235,18 @@ fn paused(timeline: &Timeline<'_>, group: &Group<'_>, problem: &mut Problem) {
         if group.nodes.len() == timeline.local.nodes.len() {
             who = "all nodes".to_owned();
         }
-        problem.text = format!("{who} were paused at the same moment, for up to {longest}");
+        let is_shared = |one: &Symptom<'_>| {
+            let overlaps =
+                |it: &Symptom<'_>| it.covers(one.start, SLACK) || one.covers(it.start, SLACK);
+            let has_it = |node: &u32| pauses().any(|it| it.from == *node && overlaps(it));
+            group.nodes.iter().all(has_it)
+        };
+        let when = if pauses().all(is_shared) {
+            " at the same moment"
+        } else {
+            ", not always together"
+        };
+        problem.text = format!("{who} were paused{when}, for up to {longest}");
         "look at what they share: their host, its storage, or a backup job"
     } else {
         let up_to = if pauses().count() > 1 { "up to " } else { "" };

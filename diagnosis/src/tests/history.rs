@@ -270,6 +270,19 @@ fn pauses_of_all_nodes_at_once_point_at_their_host_and_the_timeout_fits_those_th
 }
 
 #[test]
+fn pauses_of_one_node_are_not_counted_as_pauses_of_several() {
+    let mut cluster = Cluster::new(3);
+    for start in [10.0, 16.0, 22.0, 28.0] {
+        cluster.pause(3, start, 2.0);
+    }
+    cluster.pause(2, 28.0, 2.0);
+    assert_eq!(
+        cluster.story(),
+        ["nodes 2 and 3 were paused, not always together, for up to 2.0 s (4 times in 20 s)"]
+    );
+}
+
+#[test]
 fn a_loss_of_power_of_all_is_one_outage_with_its_length_although_a_clock_jumps() {
     let mut cluster = Cluster::new(3);
     cluster.on(1).host.time_ms += HOUR_MS;
