@@ -45,6 +45,20 @@ impl Loss<'_> {
             event: None,
         }
     }
+
+    /// Whether the times bear out the direction that the daemon has named. It judges by the last
+    /// link that fails, and by the moment of the timeout.
+    fn shows_direction(&self, timeline: &Timeline<'_>) -> bool {
+        match self.cause {
+            // Packets may have arrived on another link until the end.
+            Some(PeerLoss::Silent) if self.start < self.seen => {
+                self.seen - self.start >= timeline.timeout / 4
+            }
+            // After a cut of both directions, the peer's packets arrive before its first answer.
+            Some(PeerLoss::OneWay) => self.end > End::At(self.seen + SLACK),
+            _ => true,
+        }
+    }
 }
 
 /// The fault of a path on which some packets still arrive.
@@ -197,8 +211,9 @@ fn as_observed<'a>(
             && other.cause.is_some() == loss.cause.is_some()
             && End::At(other.start.max(loss.start)) < other.end.min(loss.end)
     };
+    let shows_direction = loss.shows_direction(timeline);
     match losses.iter().find(is_mirror) {
-        Some(mirror) if partial(loss.cause).is_none() => Some(Symptom {
+        Some(mirror) if partial(loss.cause).is_none() || !shows_direction => Some(Symptom {
             cause: Cause::Disconnected,
             start: loss.start.max(mirror.start),
             end: loss.end.min(mirror.end),
@@ -206,6 +221,10 @@ fn as_observed<'a>(
         }),
         // The peer may simply have started later than this node.
         None if loss.cause.is_none() && !loss.end.is_open() => None,
+        None if !shows_direction => Some(Symptom {
+            cause: Cause::NotConnected,
+            ..symptom.on_path(loss.peer, loss.node)
+        }),
         _ => Some(symptom),
     }
 }

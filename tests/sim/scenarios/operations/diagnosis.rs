@@ -52,6 +52,18 @@ fn a_peer_that_resumes_between_the_timeouts_of_its_links_has_no_dead_link() {
 }
 
 #[test]
+fn a_peer_that_is_heard_on_another_link_is_not_called_silent() {
+    let seed = 3_026_100_034;
+    assert_eq!(play(seed..seed + 1, &diagnose).false_statements, [""; 0]);
+}
+
+#[test]
+fn a_cut_that_ends_just_before_the_timeout_is_not_called_one_way() {
+    let seed = 3_026_100_902;
+    assert_eq!(play(seed..seed + 1, &diagnose).false_statements, [""; 0]);
+}
+
+#[test]
 fn a_dead_unused_link_is_a_finding_within_seconds() {
     for (nodes, limit) in [(2, 3_000), (3, 4_000), (5, 6_000)] {
         let paths = (2..=nodes)
