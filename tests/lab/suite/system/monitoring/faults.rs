@@ -18,7 +18,10 @@ use lab::{
     system_tests,
 };
 
-use crate::system::monitoring::history::{find_incident, wait_incident, wait_metric};
+use crate::system::monitoring::{
+    history::{find_incident, wait_incident, wait_metric},
+    outages,
+};
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     system_tests![
@@ -212,6 +215,8 @@ fn network(trial: &mut Trial) {
             let has_come = eventually(HANG, || (time(event) != before).then_some(()));
             assert!(has_come.is_some(), "no event {event:?}");
         }
+        // A cut of both directions that ends at the timeout would look the same.
+        outages::last(Instant::now(), Duration::from_secs(1));
         cluster.network().heal();
     });
     trial.wait_whole(NODES);

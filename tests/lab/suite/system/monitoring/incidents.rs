@@ -2,7 +2,12 @@
 //! cause, and all that `status`, `doctor` and `history` say on any node is held against what the
 //! test has done.
 
-use std::{cell::RefCell, fs, process::Command, time::Duration};
+use std::{
+    cell::RefCell,
+    fs,
+    process::Command,
+    time::{Duration, Instant},
+};
 
 use lab::{
     ClientOptions, Cluster, Event, Flavour, HANG, Network, NodeNumber, PORT, Spec, assert_stable,
@@ -13,7 +18,7 @@ use lab::{
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::system::monitoring::history::wait_metric;
+use crate::system::monitoring::{history::wait_metric, outages};
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::Libcpg;
@@ -363,6 +368,8 @@ fn one_direction_between_two_nodes_is_lost() {
         scene.wait_finding(3, &["one_way", "silent"], &[1]);
         scene.wait_finding(2, &["one_way", "silent"], &[1]);
         scene.check_all();
+        // A cut of both directions that ends at the timeout would look the same.
+        outages::last(Instant::now(), Duration::from_secs(1));
         scene.heal();
         scene.wait(2, "history", &["one_way"], &[1]);
     });

@@ -69,7 +69,7 @@ fn wait_for(cluster: &Cluster, number: NodeNumber, command: &str, words: &[&str]
 }
 
 /// Lets a fault last. Its length is what the test is about.
-fn last(began: Instant, length: Duration) {
+pub(super) fn last(began: Instant, length: Duration) {
     thread::sleep(length.saturating_sub(began.elapsed()));
 }
 
