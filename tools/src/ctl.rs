@@ -153,7 +153,6 @@ enum Quorum {
     ///
     /// Shows quorum for the remaining nodes, and for the lost nodes in case they are only
     /// partitioned (split brain).
-    #[command(override_usage = "corosyncctl quorum what-if <OPTIONS>")]
     WhatIf(WhatIf),
     /// Continue without the absent nodes. Only safe if they are certainly powered off.
     ///

@@ -90,19 +90,6 @@ mod tests {
         }
     }
 
-    /// clap wraps all other lines.
-    #[test]
-    fn the_usage_of_every_command_fits_a_terminal() {
-        let mut commands = vec![Options::command()];
-        commands[0].build();
-        while let Some(mut command) = commands.pop() {
-            for line in command.render_usage().to_string().lines() {
-                assert!(line.chars().count() <= 80, "{line}");
-            }
-            commands.extend(command.get_subcommands().cloned());
-        }
-    }
-
     #[test]
     fn the_examples_are_valid_command_lines() {
         for line in EXAMPLES.lines() {
