@@ -16,7 +16,7 @@ use crate::{
     cause::Cause,
     symptom::Symptom,
     time::{Delta, End, RECONNECT, SLACK, Time},
-    timeline::{Row, Timeline, heard, is_refused},
+    timeline::{Row, Span, Timeline, heard, is_refused},
 };
 
 /// A time in which a node had no connection to a peer.
@@ -72,21 +72,22 @@ pub(crate) const fn partial(cause: Option<PeerLoss>) -> Option<Cause> {
 
 /// All times without a connection, including those from the start of a run.
 pub(crate) fn find<'a>(timeline: &Timeline<'a>) -> Vec<Loss<'a>> {
-    let mut losses = Vec::new();
+    let mut losses: Vec<Loss<'a>> = Vec::new();
     for span in timeline.spans(EventKind::PeerDown) {
-        // A daemon first sees a timeout, and may then find that small packets still pass.
-        let mut cause = span.row.peer_loss();
-        let reports = timeline.rows_during(&span);
-        let mut reports = reports.filter(|row| row.is(EventKind::PeerDown, span.about));
-        let narrow = Some(PeerLoss::BaseSizeLost);
-        if cause == Some(PeerLoss::OneWay) && reports.any(|row| row.peer_loss() == narrow) {
-            cause = narrow;
-        }
+        let Span { row, about, .. } = span;
+        // A new cause for a peer that is already lost may have begun at any time since then.
+        let is_continued = |earlier: &Loss<'_>| {
+            (earlier.node, earlier.peer, earlier.end) == (row.node, about, End::At(row.at))
+        };
         losses.push(Loss {
-            start: span.row.began(),
-            cause,
-            event: Some(span.row.event),
-            ..Loss::new(span.row.node, span.about, span.row.at, span.end)
+            start: if losses.iter().any(is_continued) {
+                row.at
+            } else {
+                row.began()
+            },
+            cause: cause_of(timeline, &span),
+            event: Some(row.event),
+            ..Loss::new(row.node, about, row.at, span.end)
         });
     }
     losses.retain(|loss| loss.end.is_open() || loss.cause != Some(PeerLoss::Reconfigured));
@@ -119,6 +120,21 @@ pub(crate) fn find<'a>(timeline: &Timeline<'a>) -> Vec<Loss<'a>> {
         }
     }
     losses
+}
+
+/// A daemon first sees a timeout, and may then find that small packets still pass. If it finds that
+/// only much later, the timeout may have had another cause.
+fn cause_of(timeline: &Timeline<'_>, span: &Span<'_>) -> Option<PeerLoss> {
+    let narrow = Some(PeerLoss::BaseSizeLost);
+    let explains = |later: &Row<'_>| {
+        later.is(EventKind::PeerDown, span.about)
+            && later.peer_loss() == narrow
+            && later.at - span.row.at <= timeline.settling()
+    };
+    match span.row.peer_loss() {
+        Some(PeerLoss::OneWay) if timeline.rows_during(span).any(explains) => narrow,
+        cause => cause,
+    }
 }
 
 /// What the losses show beyond the `known` faults.

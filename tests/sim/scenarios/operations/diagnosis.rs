@@ -64,6 +64,19 @@ fn a_cut_that_ends_just_before_the_timeout_is_not_called_one_way() {
 }
 
 #[test]
+fn a_one_way_cut_is_not_dated_from_an_earlier_crash() {
+    let seed = 3_500_000_103;
+    assert_eq!(play(seed..seed + 1, &diagnose).false_statements, [""; 0]);
+}
+
+#[test]
+fn a_low_mtu_is_not_dated_from_an_earlier_one_way_cut() {
+    for seed in [3_500_000_066, 3_500_000_961] {
+        assert_eq!(play(seed..seed + 1, &diagnose).false_statements, [""; 0]);
+    }
+}
+
+#[test]
 fn a_dead_unused_link_is_a_finding_within_seconds() {
     for (nodes, limit) in [(2, 3_000), (3, 4_000), (5, 6_000)] {
         let paths = (2..=nodes)
