@@ -145,7 +145,9 @@ fn was_lossy(timeline: &Timeline<'_>, span: &Span<'_>) -> bool {
 fn is_clean(timeline: &Timeline<'_>, node: u32, peer: u32, link: &Link) -> bool {
     let rows = timeline.log(node).iter().rev();
     let mut recent = rows.take_while(|row| timeline.now - row.at < MTU_RETRIED);
+    // On a new connection, no loss has been measured yet.
     link.is_up
+        && Delta::millis(link.changed_ms_ago) > RECONNECT
         && link.lost_from_percent.max(link.lost_to_percent) == 0
         && link.quality == Quality::Good
         && !link.is_lossy

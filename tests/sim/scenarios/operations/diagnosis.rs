@@ -77,6 +77,12 @@ fn a_low_mtu_is_not_dated_from_an_earlier_one_way_cut() {
 }
 
 #[test]
+fn an_mtu_is_not_confirmed_before_the_loss_of_its_link_is_measured() {
+    let seed = 3_700_000_466;
+    assert_eq!(play(seed..seed + 1, &diagnose).false_statements, [""; 0]);
+}
+
+#[test]
 fn a_dead_unused_link_is_a_finding_within_seconds() {
     for (nodes, limit) in [(2, 3_000), (3, 4_000), (5, 6_000)] {
         let paths = (2..=nodes)
