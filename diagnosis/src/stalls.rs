@@ -194,7 +194,8 @@ fn effect(stalls: &[Stall]) -> Effect {
 fn incident(timeline: &Timeline<'_>, stalls: &[Stall]) -> Incident {
     let stall = longest(stalls);
     // Without another witness, that node may have been evicted by healthy ones.
-    let (nodes, peers) = if stall.has_ring_changed && stall.silent.len() == 1 {
+    let witnesses = stall.silent.values().filter(|silent| !silent.is_empty());
+    let (nodes, peers) = if stall.has_ring_changed && witnesses.count() == 1 {
         Default::default()
     } else {
         stall.place()

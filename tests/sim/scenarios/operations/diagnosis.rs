@@ -83,6 +83,12 @@ fn an_mtu_is_not_confirmed_before_the_loss_of_its_link_is_measured() {
 }
 
 #[test]
+fn a_stall_is_not_blamed_on_the_word_of_one_evicted_node() {
+    let seed = 3_700_003_150;
+    assert_eq!(play(seed..seed + 1, &diagnose).false_statements, [""; 0]);
+}
+
+#[test]
 fn a_dead_unused_link_is_a_finding_within_seconds() {
     for (nodes, limit) in [(2, 3_000), (3, 4_000), (5, 6_000)] {
         let paths = (2..=nodes)
