@@ -6,7 +6,7 @@
 //! 1. It began and ended with faults that were observed directly. Then it adds nothing.
 //! 2. It began with such a fault, and has outlasted all of them. Then no cause is named.
 //! 3. It began without one. Then it is reported as the daemon saw it. The network is named only if
-//!    the peer has recorded the same loss, and so was running.
+//!    the peer has recorded such a loss, too, and so was running.
 
 use std::collections::BTreeSet;
 
@@ -143,7 +143,7 @@ pub(crate) fn symptoms<'a>(
     losses: &[Loss<'a>],
     known: &[Symptom<'a>],
 ) -> Vec<Symptom<'a>> {
-    let mut symptoms = Vec::new();
+    let (mut symptoms, mut unexplained) = (Vec::new(), Vec::new());
     for loss in losses {
         let faults = faults_during(timeline, loss, known);
         let came_first = |fault: &&Symptom<'_>| match fault.cause {
@@ -154,11 +154,14 @@ pub(crate) fn symptoms<'a>(
             // A fault of the host, or a rejected packet, may be noticed after the loss.
             _ => fault.start <= loss.seen + RECONNECT,
         };
-        symptoms.extend(if faults.iter().any(came_first) {
-            outlasting(timeline, loss, &faults)
+        if faults.iter().any(came_first) {
+            symptoms.extend(outlasting(timeline, loss, &faults));
         } else {
-            as_observed(timeline, loss, losses)
-        });
+            unexplained.push(*loss);
+        }
+    }
+    for loss in &unexplained {
+        symptoms.extend(as_observed(timeline, loss, &unexplained));
     }
     // After a start or another fault, the nodes need some time to connect.
     symptoms
@@ -215,7 +218,7 @@ fn outlasting<'a>(
     })
 }
 
-/// A loss that no known fault has begun.
+/// One of the `losses` that no known fault has begun.
 fn as_observed<'a>(
     timeline: &Timeline<'a>,
     loss: &Loss<'a>,

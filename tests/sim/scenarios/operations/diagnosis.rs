@@ -89,6 +89,12 @@ fn a_stall_is_not_blamed_on_the_word_of_one_evicted_node() {
 }
 
 #[test]
+fn the_network_is_not_blamed_for_two_pauses_that_overlap() {
+    let seed = 3_700_002_043;
+    assert_eq!(play(seed..seed + 1, &diagnose).false_statements, [""; 0]);
+}
+
+#[test]
 fn a_dead_unused_link_is_a_finding_within_seconds() {
     for (nodes, limit) in [(2, 3_000), (3, 4_000), (5, 6_000)] {
         let paths = (2..=nodes)
