@@ -60,13 +60,15 @@ fn the_first_wait_explains_itself_and_pcs_unblocks_it_for_good() {
     machines.run(1, "pcs cluster setup test node1 node2 node3");
     machines.run_on(&[1, 2], SHORT_ELECTION);
     machines.run(1, "pcs cluster start node1 node2");
-    for command in [
-        "corosync-quorumtool",
-        "corosyncctl status",
-        "corosyncctl doctor",
-        "journalctl -u corosync",
+    let waits = "a new cluster waits once.*start or connect node *3";
+    // Only `doctor` takes into account that the machine of node 3 is running.
+    let is_closed = "on node 3.*systemctl status corosync.*a new cluster waits once";
+    for (command, explanation) in [
+        ("corosync-quorumtool", waits),
+        ("corosyncctl status", waits),
+        ("corosyncctl doctor", is_closed),
+        ("journalctl -u corosync", waits),
     ] {
-        let explanation = "a new cluster waits once.*start or connect node *3";
         machines.wait(
             1,
             &format!("({command} || true) | tr -s ' \\n' ' ' | grep '{explanation}'"),
