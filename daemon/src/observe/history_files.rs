@@ -17,6 +17,7 @@ use std::{
     io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write},
     os::unix::fs::{DirBuilderExt, OpenOptionsExt},
     path::PathBuf,
+    time::Duration,
 };
 
 use api::{Event, NodeState};
@@ -94,6 +95,11 @@ const ROW_BYTES_MAX: u64 = 64 * 1024;
 /// The file beside the segments that shows when the daemon last ran. `crm report` collects the
 /// output of `corosync-blackbox` only if a file with `fdata` in its name has changed in its period.
 const ALIVE: &str = "alive.fdata";
+
+/// An empty file that changes less often. For crmsh 5, that period ends when the command starts,
+/// and [`ALIVE`] has usually changed again before it looks.
+const RECENT: &str = "recent.fdata";
+const RECENT_INTERVAL: Duration = Duration::from_secs(600);
 
 impl HistoryFiles {
     pub(super) fn new(directory: PathBuf, bytes_max: u64) -> Self {
@@ -236,7 +242,18 @@ impl HistoryFiles {
             .create(true)
             .truncate(false)
             .open(self.directory.join(ALIVE))?;
-        file.write_all(format!("{run:020} {uptime_ms:020} {boot_id:36}").as_bytes())
+        file.write_all(format!("{run:020} {uptime_ms:020} {boot_id:36}").as_bytes())?;
+        self.mark_recent()
+    }
+
+    fn mark_recent(&self) -> io::Result<()> {
+        let path = self.directory.join(RECENT);
+        let modified = fs::metadata(&path).and_then(|it| it.modified()).ok();
+        let age = modified.and_then(|time| time.elapsed().ok());
+        if age.is_none_or(|age| age >= RECENT_INTERVAL) {
+            File::create(path)?;
+        }
+        Ok(())
     }
 
     /// The last sign of life of this run.
@@ -375,6 +392,21 @@ mod tests {
         files
             .map(|file| file.expect("listed").metadata().expect("it exists").len())
             .sum()
+    }
+
+    #[test]
+    fn the_second_mark_is_renewed_only_when_it_is_old() {
+        let (_directory, history) = history(1 << 20);
+        history.append(&row(1)).1.expect("written");
+        history.mark_alive(1, 0, "").expect("written");
+        let file = File::open(history.directory.join(RECENT)).expect("created");
+        for (age, is_kept) in [(Duration::from_secs(10), true), (RECENT_INTERVAL, false)] {
+            let modified = || file.metadata().and_then(|it| it.modified()).expect("known");
+            file.set_modified(modified() - age).expect("set");
+            let before = modified();
+            history.mark_alive(1, 0, "").expect("written");
+            assert_eq!(modified() == before, is_kept, "{age:?}");
+        }
     }
 
     #[test]

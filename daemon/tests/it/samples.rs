@@ -8,9 +8,10 @@ use rustix::process::Signal;
 use crate::node::{Cluster, PATIENCE};
 
 /// All files that the daemon of node 1 leaves behind.
-const FILES: [&str; 4] = [
+const FILES: [&str; 5] = [
     ".history/00000001.jsonl",
     ".history/alive.fdata",
+    ".history/recent.fdata",
     "ringid_1",
     "votes",
 ];
@@ -83,7 +84,7 @@ fn state_directories_of_earlier_releases_are_used() {
         .iter()
         .map(|(name, content)| samples::files(&format!("state/{name}"), content))
         .collect();
-    for (release, _) in &samples[2] {
+    for (release, _) in &samples[3] {
         let release = release.parent().expect("a directory");
         let of_release = FILES
             .into_iter()

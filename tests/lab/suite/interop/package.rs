@@ -479,8 +479,15 @@ fn a_report_of_crmsh_has_the_history_and_the_findings() {
     machine
         .0
         .wait(1, "journalctl -u pacemaker | grep -e '-> S_IDLE'");
-    let report =
-        machine.run("cd /opt && crm report -S -d -n node1 report && cat report/node1/fdata.txt");
+    // The daemon goes on writing after the end of the period, as it does during a slow report.
+    machine.run("touch /opt/end");
+    machine.0.wait(
+        1,
+        "test /var/lib/corosync/.history/alive.fdata -nt /opt/end",
+    );
+    let report = machine.run(
+        "cd /opt && crm report -S -d -n node1 -t \"$(date -r end '+%F %T')\" report && cat report/node1/fdata.txt",
+    );
     let (history, findings) = report
         .split_once("# corosyncctl doctor")
         .expect("both parts");
