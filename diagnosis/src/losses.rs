@@ -143,7 +143,8 @@ pub(crate) fn symptoms<'a>(
     losses: &[Loss<'a>],
     known: &[Symptom<'a>],
 ) -> Vec<Symptom<'a>> {
-    let (mut symptoms, mut unexplained) = (Vec::new(), Vec::new());
+    let mut symptoms = Vec::new();
+    let mut unexplained = Vec::new();
     for loss in losses {
         let faults = faults_during(timeline, loss, known);
         let came_first = |fault: &&Symptom<'_>| match fault.cause {
