@@ -28,7 +28,7 @@ use std::{
 pub use self::setup::{PACKAGES, Setup};
 use self::writes::WriteLog;
 use crate::{
-    Network, NodeNumber,
+    Flavour, Network, NodeNumber,
     containers::Containers,
     faults::{FaultSpan, FaultTarget, Injection, Round},
     now_ns,
@@ -74,6 +74,7 @@ impl Testbed {
             tolerates_outages: false,
             tolerates_losses: false,
         };
+        testbed.start_services(setup);
         let nodes: Vec<NodeNumber> = (1..=setup.nodes).collect();
         if !nodes.is_empty() {
             testbed.admit(&nodes);
@@ -413,6 +414,21 @@ impl Testbed {
         }
     }
 
+    /// Starts pmxcfs and the daemon on all machines.
+    fn start_services(&mut self, setup: Setup) {
+        let all = self.machines.numbers();
+        let batch_size = match setup.flavour {
+            Flavour::Ours => all.len(),
+            Flavour::Debian => COROSYNC_BATCH,
+        };
+        for batch in all.chunks(batch_size) {
+            let started: Vec<NodeNumber> = (1..=setup.nodes).filter(|&n| n < batch[0]).collect();
+            self.await_group(&started);
+            self.machines
+                .run_on(batch, "systemctl start ssh pve-cluster");
+        }
+    }
+
     /// Returns whether the script has succeeded.
     fn await_exit(&mut self, job: &mut Job) -> bool {
         let has_ended =
@@ -530,6 +546,9 @@ const CONFIG_VERSION: &str = "sed -n 's/.*config_version: *//p' /etc/pve/corosyn
 
 /// A guest needs up to three minutes to run again, because locks expire only after two.
 const PATIENCE: Duration = Duration::from_secs(300);
+/// How many machines start corosync at once. If 32 do on two CPU cores, it can lose the token
+/// while their pmxcfs synchronise, and then form no ring for minutes.
+const COROSYNC_BATCH: usize = 5;
 const WATCHDOG_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const SCRIPT_INTERVAL: Duration = Duration::from_millis(500);

@@ -63,7 +63,7 @@ impl Setup {
         }
     }
 
-    /// Boots the machines, and starts pmxcfs on all of them.
+    /// Boots and installs the machines. pmxcfs and the daemon do not run yet.
     pub(super) fn boot(self) -> Containers {
         let mut machines = self.create_machines();
         let all = machines.numbers();
@@ -89,7 +89,6 @@ impl Setup {
             &all[..usize::from(self.nodes)],
             "cp /shared/corosync.conf /shared/authkey /etc/corosync/",
         );
-        machines.run_on(&all, "systemctl start ssh pve-cluster");
         machines
     }
 
