@@ -19,6 +19,7 @@ mod writes;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::{self, File},
+    panic::{self, AssertUnwindSafe},
     path::PathBuf,
     process::Child,
     thread,
@@ -132,8 +133,7 @@ impl Testbed {
         names.lines().filter_map(number).collect()
     }
 
-    /// From now on, gaps and resets of healthy nodes are only recorded. This is for measurements
-    /// of corosync.
+    /// From now on, gaps and resets of healthy nodes are only recorded.
     pub fn tolerate_outages(&mut self) {
         self.tolerates_outages = true;
     }
@@ -142,6 +142,23 @@ impl Testbed {
     /// guarantee.
     pub fn tolerate_losses(&mut self) {
         self.tolerates_losses = true;
+    }
+
+    /// Runs steps on corosync, whose outages and lost writes are only recorded.
+    ///
+    /// On an overloaded host, it may form no ring for longer than any wait lasts. That is a result,
+    /// too: a step that fails in an outage of more than [`GAP_MAX`] only ends the measurement.
+    pub fn measure(&mut self, steps: impl FnOnce(&mut Self)) {
+        self.tolerate_outages();
+        self.tolerate_losses();
+        let Err(failure) = panic::catch_unwind(AssertUnwindSafe(|| steps(self))) else {
+            return;
+        };
+        let gaps = self.members.values().map(WriteLog::present_gap);
+        match gaps.max() {
+            Some(gap) if gap > GAP_MAX => println!("a gap has not ended after {gap:.1?}"),
+            _ => panic::resume_unwind(failure),
+        }
     }
 
     /// Allows a node to stop writing and to be reset, until [`recover`](Self::recover).

@@ -78,6 +78,12 @@ impl WriteLog {
             .is_some_and(|write| write.start_ns > time_ns)
     }
 
+    /// How long the node has not written until now; zero while it is faulty.
+    pub(super) fn present_gap(&self) -> Duration {
+        let gap = |start_ns| Duration::from_nanos(now_ns().saturating_sub(start_ns));
+        self.gap_start_ns.map_or(Duration::ZERO, gap)
+    }
+
     pub(super) fn longest_gap(&self) -> Duration {
         self.longest_gap
     }

@@ -29,14 +29,11 @@ fn healthy_nodes_keep_writing_with_coefficient_125() {
     }
     bed.edit(1, &format!("s/token_coefficient: 650/{advice}/"));
     report(&mut bed, "the file is edited");
-    survive_faults(bed);
+    survive_faults(&mut bed);
 }
 
 fn the_same_faults_are_measured_on_corosync() {
-    let mut bed = start(Flavour::Debian, &["token_coefficient: 125"]);
-    bed.tolerate_outages();
-    bed.tolerate_losses();
-    survive_faults(bed);
+    start(Flavour::Debian, &["token_coefficient: 125"]).measure(survive_faults);
 }
 
 /// Starts all nodes but the last.
@@ -51,9 +48,9 @@ fn start(flavour: Flavour, totem: &'static [&'static str]) -> Testbed {
     bed
 }
 
-fn survive_faults(mut bed: Testbed) {
+fn survive_faults(bed: &mut Testbed) {
     bed.join(NODES);
-    report(&mut bed, "a node joins");
+    report(bed, "a node joins");
 
     bed.mark_faulty(2);
     for _ in 0..FLAPS {
@@ -62,10 +59,10 @@ fn survive_faults(mut bed: Testbed) {
         bed.machines.network().set_cable(2, true);
         bed.observe(Duration::from_secs(12));
     }
-    report(&mut bed, "a cable flaps");
+    report(bed, "a cable flaps");
 
     bed.cut_power(1);
-    report(&mut bed, "a node loses power");
+    report(bed, "a node loses power");
 
     let quarter: Vec<NodeNumber> = (4..=NODES).step_by(4).collect();
     for &node in &quarter {
@@ -79,7 +76,7 @@ fn survive_faults(mut bed: Testbed) {
     bed.wait("they are off", |bed| {
         quarter.iter().all(|&node| bed.is_down(node))
     });
-    report(&mut bed, "a quarter reboots");
+    report(bed, "a quarter reboots");
 }
 
 /// Waits until the healthy nodes write without the faulty ones, and then brings those back.

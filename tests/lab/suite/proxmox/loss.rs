@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use lab::{
-    Flavour,
+    Flavour, NodeNumber,
     proxmox::{Setup, Testbed},
     sandbox::Test,
     system_tests,
@@ -66,12 +66,15 @@ fn measure_both(setup: Setup) {
 
 /// Without HA, because a reset would end the gap that is measured.
 fn measure(flavour: Flavour, setup: Setup) {
-    let nodes = setup.nodes;
     let mut bed = Testbed::start(Setup { flavour, ..setup });
-    if flavour == Flavour::Debian {
-        bed.tolerate_outages();
-        bed.tolerate_losses();
+    let steps = |bed: &mut Testbed| lose_packets(bed, flavour, setup.nodes);
+    match flavour {
+        Flavour::Ours => steps(&mut bed),
+        Flavour::Debian => bed.measure(steps),
     }
+}
+
+fn lose_packets(bed: &mut Testbed, flavour: Flavour, nodes: NodeNumber) {
     bed.machines.network().split_batches();
     bed.take_longest_gap();
     bed.observe(Duration::from_secs(10));
