@@ -530,6 +530,9 @@ impl Server {
             match outcome {
                 ZeroCopyOutcome::Reply(reply) => self.reply(client, &Reply::Cpg(reply)),
                 ZeroCopyOutcome::Request(request) => {
+                    if let cpg::Request::ZeroCopyExecute { message, .. } = &request {
+                        connection.count_multicast(message.len());
+                    }
                     self.inputs.push(Input::Request {
                         client,
                         request: Request::Cpg(request),

@@ -47,6 +47,8 @@ pub(super) struct Connection {
     queue: VecDeque<Queued>,
     queue_bytes: usize,
     backlog: EventBacklog,
+    /// Bytes that the client has multicast since its queue was last empty.
+    sent_bytes: usize,
     /// The flow-control value for all clients, see
     /// [`Server::set_flow_control`](super::Server::set_flow_control).
     flow_control: u32,
@@ -78,8 +80,8 @@ enum EventBacklog {
     /// No events are queued.
     Empty,
     Short(Retry),
-    /// A client that sends faster than it reads mostly delays its own messages. So its multicasts
-    /// get "try again" until the queue is empty. All other requests still pass.
+    /// The client sends faster than it reads, and would soon be disconnected. So its multicasts get
+    /// "try again" until the queue is empty. All other requests still pass.
     Long(Retry),
 }
 
@@ -239,6 +241,7 @@ impl Connection {
             queue: VecDeque::new(),
             queue_bytes: 0,
             backlog: EventBacklog::Empty,
+            sent_bytes: 0,
             flow_control: 0,
             flow_control_own: 0,
             backpressure: Backpressure::FlowControl,
@@ -308,14 +311,29 @@ impl Connection {
     fn update_backlog(&mut self, retry: Retry, limits: &Limits) {
         let was_behind = self.is_behind();
         self.backlog = if self.queue.is_empty() {
+            self.sent_bytes = 0;
             EventBacklog::Empty
-        } else if was_behind || self.queue_bytes > limits.event_queue_bytes_max / BEHIND_SHARE {
+        } else if was_behind || self.sends_faster_than_it_reads(limits) {
             EventBacklog::Long(retry)
         } else {
             EventBacklog::Short(retry)
         };
         if self.is_behind() != was_behind {
             self.show_flow_control();
+        }
+    }
+
+    /// A client that is behind with the messages of others gains nothing if its own are refused. And
+    /// if it repeats them without reading, it never catches up.
+    fn sends_faster_than_it_reads(&self, limits: &Limits) -> bool {
+        self.queue_bytes > limits.event_queue_bytes_max / BEHIND_SHARE
+            && self.sent_bytes > limits.event_queue_bytes_max / SENT_SHARE
+    }
+
+    /// The server has accepted a multicast of this size from the client.
+    pub(super) fn count_multicast(&mut self, bytes: usize) {
+        if !self.queue.is_empty() {
+            self.sent_bytes += bytes + EVENT_OVERHEAD_BYTES;
         }
     }
 
@@ -429,6 +447,7 @@ impl Connection {
             self.count_last_bytes(message.len())?;
             self.figures.requests += 1;
             let client = self.id;
+            let bytes = message.len();
             match Incoming::decode(self.peer.service, message)? {
                 Incoming::Request(request) if self.refuses_fragment(&request) => {
                     self.reply(
@@ -443,7 +462,12 @@ impl Connection {
                     // waits for this reply.
                     self.reply(&Reply::Refused(CsError::TryAgain), &mut shared.memory)?;
                 }
-                Incoming::Request(request) => inputs.push(Input::Request { client, request }),
+                Incoming::Request(request) => {
+                    if request.is_multicast() {
+                        self.count_multicast(bytes);
+                    }
+                    inputs.push(Input::Request { client, request });
+                }
                 Incoming::ZeroCopy(request) => return Ok(TurnEnd::Buffer(request)),
             }
         }
@@ -700,6 +724,9 @@ pub(super) enum Doorbells {
 /// is empty. The threshold is far above the bursts that clients send before they read: some clients
 /// repeat a refused multicast without reading in between.
 const BEHIND_SHARE: usize = 4;
+/// It must also have sent 1/`SENT_SHARE` of the limit itself. Each of 64 equally fast senders has
+/// done so when the queues reach the threshold above.
+const SENT_SHARE: usize = 256;
 /// All connections of a [watcher](Connection::watcher) together may queue 1/`WATCHER_SHARE` of the
 /// limit for one client.
 const WATCHER_SHARE: usize = 4;

@@ -138,6 +138,37 @@ impl Running {
         self.inputs.recv_timeout(LONG).expect("an input")
     }
 
+    /// Sends a client this number of messages, of 100 kB each.
+    fn deliver(&self, client: ClientId, count: usize) {
+        let event = Event::Cpg(cpg::Event::Deliver {
+            group: GroupName::new(b"g").expect("short"),
+            nodeid: 1,
+            pid: 1,
+            message: vec![0; 100_000].into(),
+        });
+        self.with(move |server| (0..count).for_each(|_| server.notify(client, &event)));
+        wait_until("no event is deferred", || {
+            self.with(|server| !server.is_behind())
+        });
+    }
+
+    /// Sends a multicast, and waits until the server has accepted it.
+    fn multicast(&self, client: &mut Client, bytes: usize) {
+        let request = cpg::Request::Multicast {
+            guarantee: 0,
+            message: vec![0; bytes].into(),
+        };
+        let sent = client.requests.try_send(&request, Urgency::Multicast);
+        assert_eq!(sent.expect("connected"), Sent::Yes);
+        assert!(matches!(self.next(), Input::Request { .. }));
+    }
+
+    /// Whether flow control holds back the multicasts of any client.
+    fn is_held(&self) -> bool {
+        let clients = self.with(|server| server.stats().clients);
+        clients.iter().any(|client| client.is_held)
+    }
+
     fn gone(&self) -> (ClientId, GoneCause) {
         loop {
             if let Input::Gone { client, cause, .. } = self.next() {
@@ -155,6 +186,15 @@ impl Drop for Running {
             ended.is_none_or(|ended| ended.is_ok()) || std::thread::panicking(),
             "the server panicked"
         );
+    }
+}
+
+/// One client may queue 39 messages of [`Running::deliver`], and all together 99.
+fn small_queue() -> Limits {
+    Limits {
+        event_queue_bytes_max: 4_000_000,
+        event_queues_bytes_max: 10_000_000,
+        ..Limits::default()
     }
 }
 
@@ -611,6 +651,27 @@ fn the_user_with_the_most_unread_events_makes_room_not_the_client() {
         friend_ids.contains(&client),
         "root's client has the most, but its user has fewer"
     );
+}
+
+#[test]
+fn a_client_that_is_behind_is_held_only_for_what_it_sends_itself() {
+    let running = Running::start("behind", Transport::SharedMemory, small_queue());
+    let (mut client, id) = running.join();
+    // Ten events fit into the ring.
+    running.deliver(id, 30);
+    assert!(!running.is_held());
+    running.multicast(&mut client, 10);
+    running.deliver(id, 1);
+    assert!(!running.is_held());
+
+    running.multicast(&mut client, 100_000);
+    running.deliver(id, 1);
+    assert!(running.is_held());
+    for _ in 0..32 {
+        next_event(&mut client);
+    }
+    running.deliver(id, 30);
+    assert!(!running.is_held(), "it had caught up in between");
 }
 
 #[test]
