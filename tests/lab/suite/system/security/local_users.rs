@@ -1,6 +1,6 @@
 //! Local users who attack a real daemon: with locks of files, and with names.
 
-use std::{fs, net::UdpSocket, thread};
+use std::{collections::BTreeSet, fs, net::UdpSocket, path::PathBuf, thread};
 
 use corosync_client::{Error, cpg::Client};
 use lab::{
@@ -68,20 +68,32 @@ fn is_served(cluster: &Cluster, uid: u32) -> bool {
         && client.join().expect("no panic")
 }
 
-/// Waits until a thread of the daemon waits for a lock in the kernel.
-fn wait_blocked(daemon: u32) {
-    let is_blocked = || {
-        let mut threads = fs::read_dir(format!("/proc/{daemon}/task"))
-            .expect("it runs")
-            .flatten();
-        threads.find(|thread| {
-            fs::read_to_string(thread.path().join("stat")).is_ok_and(|stat| stat.contains(") D "))
-        })
+/// Checks that others are served while one thread of the daemon waits for a lock in the kernel.
+fn assert_serves_while_blocked(cluster: &Cluster, daemon: u32) {
+    // Any thread can be in that state for a moment, so the same one must stay in it.
+    let stays_blocked = || {
+        let before = blocked_threads(daemon);
+        before.first()?;
+        assert!(is_served(cluster, 0) && is_served(cluster, BYSTANDER));
+        (!before.is_disjoint(&blocked_threads(daemon))).then_some(())
     };
     assert!(
-        eventually(HANG, is_blocked).is_some(),
+        eventually(HANG, stays_blocked).is_some(),
         "the attack blocks no thread"
     );
+}
+
+/// The threads in uninterruptible sleep, each with its counts of context switches.
+fn blocked_threads(process: u32) -> BTreeSet<(PathBuf, String)> {
+    let describe = |thread: PathBuf| {
+        let status = fs::read_to_string(thread.join("status")).ok()?;
+        let switches = status.lines().filter(|it| it.contains("ctxt_switches"));
+        let is_blocked = status.contains("State:\tD");
+        is_blocked.then(|| (thread, switches.collect()))
+    };
+    let threads = fs::read_dir(format!("/proc/{process}/task")).expect("it runs");
+    let threads = threads.flatten().map(|thread| thread.path());
+    threads.filter_map(describe).collect()
 }
 
 /// The daemon exits, so that the next one can start, although one of its threads is blocked.
@@ -105,8 +117,8 @@ fn a_user_who_locks_a_file_of_its_connection_delays_nobody_else() {
     let Some(_attacker) = attack(&cluster, "file") else {
         return;
     };
-    wait_blocked(cluster.node_mut(1).daemon().pid());
-    assert!(is_served(&cluster, 0) && is_served(&cluster, BYSTANDER));
+    let daemon = cluster.node_mut(1).daemon().pid();
+    assert_serves_while_blocked(&cluster, daemon);
     assert_frees_its_sockets(&mut cluster);
 }
 
@@ -116,8 +128,8 @@ fn a_user_who_locks_the_base_directory_does_not_keep_root_out() {
     let Some(_attacker) = attack(&cluster, "directory") else {
         return;
     };
-    wait_blocked(cluster.node_mut(1).daemon().pid());
-    assert!(is_served(&cluster, 0) && is_served(&cluster, BYSTANDER));
+    let daemon = cluster.node_mut(1).daemon().pid();
+    assert_serves_while_blocked(&cluster, daemon);
     assert_frees_its_sockets(&mut cluster);
 }
 
@@ -129,8 +141,7 @@ fn a_user_who_locks_proc_keeps_nobody_out() {
     let Some(_attacker) = attack(&cluster, "proc") else {
         return;
     };
-    wait_blocked(daemon);
-    assert!(is_served(&cluster, 0) && is_served(&cluster, BYSTANDER));
+    assert_serves_while_blocked(&cluster, daemon);
     cluster.node(1).wait_log("was disconnected");
     assert_frees_its_sockets(&mut cluster);
 }

@@ -78,10 +78,10 @@ if what == "file":
     hold(libc.write, os.open(paths[0] + "-data", os.O_RDWR))
     attach(paths)
 elif what == "directory":
-    # A rename takes the locks of both directories before it checks permissions.
+    # A rename takes the locks of both directories before it checks permissions, that of its target first.
     os.mkdir("/dev/shm/held")
     hold(libc.getdents64, os.open("/dev/shm/held", os.O_RDONLY))
-    queue_up(os.rename, "/dev/shm/corosync-0/from", "/dev/shm/held/to")
+    queue_up(os.rename, "/dev/shm/held/from", "/dev/shm/corosync-0/to")
     stream = greet()
 elif what == "proc":
     # The client is a new process, whose entry nobody has looked up yet. It has itself disconnected for a fault.
