@@ -258,6 +258,11 @@ impl Clients {
         self.unflushed = true;
     }
 
+    /// Lets a client send for long without reading.
+    pub(crate) fn allow_state_transfer(&mut self, client: ClientId) {
+        self.server.allow_state_transfer(client);
+    }
+
     /// Wakes each client that has new replies or events, once per call.
     pub(crate) fn flush(&mut self) {
         if std::mem::take(&mut self.unflushed) {

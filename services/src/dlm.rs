@@ -1,7 +1,13 @@
-//! Which changes of a node's addresses would break the kernel's DLM.
+//! What the kernel's DLM and `dlm_controld` rely on.
 
 pub(crate) use api::DlmUse;
 use protocol::links::Addresses;
+
+/// Whether a member of this group sends its whole state without reading. `dlm_controld` does that
+/// with the POSIX locks of a lockspace, and repeats a refused message forever.
+pub(crate) fn transfers_state(group: &[u8]) -> bool {
+    group.starts_with(DlmUse::GROUP_PREFIX)
+}
 
 /// Why the node's addresses must not change in this way, and what to do. Other links may come and
 /// go, as in corosync: over TCP, the DLM uses only the first address.

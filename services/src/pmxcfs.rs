@@ -12,6 +12,7 @@
 //! | It reads each write with the quorum that the write had: see [`feed`]. | One member acknowledges a write that the others discard. |
 //! | It gets no write that only a minority has. | The database with the most writes wins a merge, so that minority undoes the first writes of the majority. |
 //! | A database that was left behind does not win a merge: see [`forks`]. | The same happens if the majority has received those writes, but not stored them. |
+//! | It may send its whole database before it reads again. | A node cannot join a cluster with a large database, and no node can write while it tries. |
 //! | It is disconnected if it hangs, and the others have quorum without it. | All nodes wait for it, until their watchdogs reset them. |
 //!
 //! Invariant: any two groups that can write have a member in common, as far as any two partitions
@@ -67,6 +68,15 @@ use crate::{
 
 /// The process group in which the files are replicated. The name includes its terminating zero.
 pub(crate) const GROUP: &[u8] = b"pve_dcdb_v1\0";
+
+/// The group in which the nodes share their status.
+const STATUS_GROUP: &[u8] = b"pve_kvstore_v1\0";
+
+/// Whether a member of this group sends its whole state without reading. pmxcfs does that after each
+/// change of one of its groups, with up to 128 MiB of files.
+pub(crate) fn transfers_state(group: &[u8]) -> bool {
+    [GROUP, STATUS_GROUP].contains(&group)
+}
 
 /// One node's part in these rules.
 #[derive(Debug)]
@@ -339,7 +349,12 @@ impl Pmxcfs {
     /// A process has asked to join the group on this connection. That is how pmxcfs is recognised.
     pub(crate) fn handle_join(&mut self, client: ClientId, admission: &Admission) {
         if let Some(pid) = admission.pid_of(client) {
-            self.feeds.insert(pid, Feed::new(pid, client));
+            let bytes_max = if admission.is_manager(client) {
+                feed::BYTES_MAX
+            } else {
+                feed::UNPRIVILEGED_BYTES_MAX
+            };
+            self.feeds.insert(pid, Feed::new(pid, client, bytes_max));
             self.follow_connections(admission);
         }
     }

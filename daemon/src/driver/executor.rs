@@ -141,6 +141,7 @@ impl<'a> Executor<'a> {
             Effect::ClientFlowControl { client, flow } => {
                 self.io.clients.set_client_flow_control(client, flow);
             }
+            Effect::AllowStateTransfer(client) => self.io.clients.allow_state_transfer(client),
             Effect::Authorise(access) => {
                 self.io.admin.authorise(&access);
                 self.io.clients.authorise(access);

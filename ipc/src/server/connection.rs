@@ -49,6 +49,8 @@ pub(super) struct Connection {
     backlog: EventBacklog,
     /// Bytes that the client has multicast since its queue was last empty.
     sent_bytes: usize,
+    /// See [`Server::allow_state_transfer`](super::Server::allow_state_transfer).
+    transfers_state: bool,
     /// The flow-control value for all clients, see
     /// [`Server::set_flow_control`](super::Server::set_flow_control).
     flow_control: u32,
@@ -79,13 +81,14 @@ pub(super) enum RequestIntake {
 enum EventBacklog {
     /// No events are queued.
     Empty,
-    Short(Retry),
+    /// Events are queued, and the client may go on sending.
+    Tolerated(Retry),
     /// The client sends faster than it reads, and would soon be disconnected. So its multicasts get
     /// "try again" until the queue is empty. All other requests still pass.
-    Long(Retry),
+    Excessive(Retry),
 }
 
-/// How a cpg client with a [long backlog](EventBacklog::Long) is told to try again.
+/// How a cpg client with an [excessive backlog](EventBacklog::Excessive) is told to try again.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Backpressure {
     /// Its library sees the flow-control word, and does not send.
@@ -242,6 +245,7 @@ impl Connection {
             queue_bytes: 0,
             backlog: EventBacklog::Empty,
             sent_bytes: 0,
+            transfers_state: false,
             flow_control: 0,
             flow_control_own: 0,
             backpressure: Backpressure::FlowControl,
@@ -283,6 +287,11 @@ impl Connection {
         self.show_flow_control();
     }
 
+    /// Only a privileged client may take the memory that is meant for all.
+    pub(super) fn allow_state_transfer(&mut self) {
+        self.transfers_state = self.peer.owner == QuotaOwner::Privileged;
+    }
+
     /// Whether flow control keeps the server from reading this client's multicasts.
     pub(super) fn is_held(&self) -> bool {
         self.flow_control != 0 || self.flow_control_own != 0
@@ -299,12 +308,12 @@ impl Connection {
     pub(super) fn next_retry(&self) -> Option<Retry> {
         match self.backlog {
             EventBacklog::Empty => None,
-            EventBacklog::Short(retry) | EventBacklog::Long(retry) => Some(retry),
+            EventBacklog::Tolerated(retry) | EventBacklog::Excessive(retry) => Some(retry),
         }
     }
 
     fn is_behind(&self) -> bool {
-        matches!(self.backlog, EventBacklog::Long(_))
+        matches!(self.backlog, EventBacklog::Excessive(_))
     }
 
     /// Derives the backlog from the queue. `retry` applies if events are left.
@@ -313,10 +322,12 @@ impl Connection {
         self.backlog = if self.queue.is_empty() {
             self.sent_bytes = 0;
             EventBacklog::Empty
+        } else if self.transfers_state {
+            EventBacklog::Tolerated(retry)
         } else if was_behind || self.sends_faster_than_it_reads(limits) {
-            EventBacklog::Long(retry)
+            EventBacklog::Excessive(retry)
         } else {
-            EventBacklog::Short(retry)
+            EventBacklog::Tolerated(retry)
         };
         if self.is_behind() != was_behind {
             self.show_flow_control();
@@ -572,6 +583,9 @@ impl Connection {
                 shared.queued_bytes.watchers.get(&user).unwrap_or(&0) + cost,
                 limits.event_queue_bytes_max / WATCHER_SHARE,
             ),
+            None if self.transfers_state => {
+                (self.queue_bytes + cost, limits.event_queues_bytes_max)
+            }
             None => (self.queue_bytes + cost, limits.event_queue_bytes_max),
         };
         if bytes_own > max {

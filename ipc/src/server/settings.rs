@@ -80,7 +80,7 @@ pub struct Limits {
     /// How long a client may take to send its hello.
     pub handshake_timeout: Duration,
     /// Bytes of events queued for one client, besides those in its ring. A client that exceeds the
-    /// limit is disconnected.
+    /// limit is disconnected, unless it may [transfer state](super::Server::allow_state_transfer).
     pub event_queue_bytes_max: usize,
     /// Bytes of events queued for all clients together.
     pub event_queues_bytes_max: usize,
@@ -170,7 +170,7 @@ pub enum GoneCause {
     EventQueueFull {
         /// Bytes that would be queued.
         bytes: usize,
-        /// The limit in bytes, [`Limits::event_queue_bytes_max`].
+        /// The client's limit in bytes, usually [`Limits::event_queue_bytes_max`].
         max: usize,
     },
     /// The unread events of all clients exceed the limit. This user has the largest backlog, and

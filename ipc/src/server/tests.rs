@@ -676,6 +676,30 @@ fn a_client_that_is_behind_is_held_only_for_what_it_sends_itself() {
 
 #[test]
 #[ignore = "needs root"]
+fn only_the_limit_for_all_ends_a_state_transfer_of_root() {
+    let running = Running::start("transfer", Transport::SharedMemory, small_queue());
+    let (mut root, root_id) = running.join();
+    running.with(move |server| server.allow_state_transfer(root_id));
+    for _ in 0..100 {
+        running.multicast(&mut root, 100_000);
+        running.deliver(root_id, 1);
+    }
+    running.deliver(root_id, 20);
+    assert!(
+        matches!(running.gone(), (id, GoneCause::EventQueueFull { max: 10_000_000, .. }) if id == root_id)
+    );
+
+    let _friend = as_user(FRIEND, || open(&running.instance).expect("permitted"));
+    let friend_id = running.joined();
+    running.with(move |server| server.allow_state_transfer(friend_id));
+    running.deliver(friend_id, 60);
+    assert!(
+        matches!(running.gone(), (id, GoneCause::EventQueueFull { max: 4_000_000, .. }) if id == friend_id)
+    );
+}
+
+#[test]
+#[ignore = "needs root"]
 fn a_user_who_only_watches_has_one_small_queue_for_all_connections() {
     let limits = Limits {
         event_queue_bytes_max: 8_000_000,

@@ -147,6 +147,12 @@ impl Admission {
         Some(self.callers.get(&client)?.process.pid).filter(|&pid| pid != 0)
     }
 
+    /// Whether a client manages the cluster.
+    pub(crate) fn is_manager(&self, client: ClientId) -> bool {
+        let caller = self.callers.get(&client);
+        caller.is_some_and(|caller| caller.priority == Priority::Manager)
+    }
+
     /// All connections of a process.
     pub(crate) fn of_process(&self, pid: u32) -> impl Iterator<Item = ClientId> {
         self.callers

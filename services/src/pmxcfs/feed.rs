@@ -33,6 +33,8 @@ pub(super) struct Feed {
     undecided: Vec<GroupEvent>,
     /// The memory that both take, in bytes.
     bytes: usize,
+    /// Above this, the process is disconnected.
+    bytes_max: usize,
     /// What the last quorum event has said.
     was_told_quorate: bool,
     /// Where the last event was sent.
@@ -68,7 +70,7 @@ enum Channel {
 
 impl Feed {
     /// Its first event is "not quorate", which replaces what pmxcfs was told as an ordinary client.
-    pub(super) fn new(pid: u32, member: ClientId) -> Self {
+    pub(super) fn new(pid: u32, member: ClientId, bytes_max: usize) -> Self {
         Self {
             pid,
             member,
@@ -76,6 +78,7 @@ impl Feed {
             ready: VecDeque::new(),
             undecided: Vec::new(),
             bytes: 0,
+            bytes_max,
             was_told_quorate: false,
             channel: Channel::Quorum,
             sent: 1,
@@ -109,7 +112,7 @@ impl Feed {
     pub(super) fn set_connections(&mut self, connections: Vec<ClientId>) {
         // The group's connection is closed, so its queued events and counters are void.
         if !connections.contains(&self.member) {
-            *self = Self::new(self.pid, self.member);
+            *self = Self::new(self.pid, self.member, self.bytes_max);
         }
         self.connections = connections;
     }
@@ -195,7 +198,7 @@ impl Feed {
                 out.notify(self.member, event);
             }
         };
-        if self.bytes > BYTES_MAX {
+        if self.bytes > self.bytes_max {
             out.push(Action::Evict(self.member, DisconnectCause::TooFarBehind));
         }
         self.watch_reader(now, is_blocked, quorum, out);
@@ -262,9 +265,39 @@ fn bytes_of(event: &Event) -> usize {
     size_of::<GroupEvent>() + event.encoded_bytes()
 }
 
-/// What the IPC server queues for any client before it disconnects it.
-const BYTES_MAX: usize = 64 << 20;
+/// What the IPC server queues for pmxcfs before it disconnects it. A whole database must fit: if
+/// quorum changes while pmxcfs sends one, its own messages wait here until it is done.
+pub(super) const BYTES_MAX: usize = 256 << 20;
+/// Any user of the cluster can join the group, with many processes.
+pub(super) const UNPRIVILEGED_BYTES_MAX: usize = 64 << 20;
 
 /// The shortest and the longest time between two questions.
 const QUERY_FAST: Duration = Duration::from_millis(2);
 const QUERY_SLOW: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    #[test]
+    fn a_full_database_can_wait_behind_a_change_of_quorum() {
+        let (mut quorum, mut out) = (Quorum::new(true), Outbox::default());
+        let mut feed = Feed::new(1, ClientId(1), BYTES_MAX);
+        let file = Event::Cpg(cpg::Event::Deliver {
+            group: cpg::GroupName::new(crate::pmxcfs::GROUP).expect("short"),
+            nodeid: 1,
+            pid: 1,
+            message: Bytes::from(vec![0; 1 << 20]),
+        });
+        let mut is_evicted_after = |files| {
+            (0..files).for_each(|_| feed.push(file.clone(), true));
+            feed.decide(true);
+            feed.send(Instant::ZERO, true, &mut quorum, &mut out);
+            std::iter::from_fn(|| out.pop()).any(|action| matches!(action, Action::Evict(..)))
+        };
+        assert!(!is_evicted_after(128));
+        assert!(is_evicted_after(128));
+    }
+}

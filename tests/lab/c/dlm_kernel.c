@@ -1,8 +1,9 @@
-/* A stand-in for the kernel's DLM, to be preloaded into dlm_controld. It grants no locks.
+/* A stand-in for the kernel's DLM, to be preloaded into dlm_controld. It grants no locks itself.
  *
  * The paths that dlm_controld uses are redirected into the directory $DLM_ROOT. There, as in configfs, a new directory comes
  * with its attributes and is removed with them. Kernel events arrive at the socket $DLM_ROOT/uevents instead of netlink.
- * The kernel would close its connection to a node that is removed; here, the node id is appended to $DLM_ROOT/closed. */
+ * The kernel would close its connection to a node that is removed; here, the node id is appended to $DLM_ROOT/closed.
+ * Requests for POSIX locks arrive through a FIFO, and their results are appended to $DLM_ROOT/plock_results. */
 #define _GNU_SOURCE
 #include <dirent.h>
 #include <dlfcn.h>
@@ -39,6 +40,7 @@ static const struct group {
 };
 
 static const char *root;
+static int plock_device = -1, plock_results = -1;
 
 __attribute__((constructor)) static void start(void) {
     root = getenv("DLM_ROOT");
@@ -99,7 +101,18 @@ int open(const char *path, int flags, ...) {
     va_start(rest, flags);
     mode_t mode = flags & O_CREAT ? va_arg(rest, mode_t) : 0;
     va_end(rest);
-    return openat(AT_FDCWD, MAPPED(path), flags, mode);
+    int file = openat(AT_FDCWD, MAPPED(path), flags, mode);
+    if (strcmp(path, "/dev/misc/dlm_plock") == 0) {
+        int directory = openat(AT_FDCWD, root, O_DIRECTORY);
+        plock_results = openat(directory, "plock_results", O_WRONLY | O_APPEND | O_CREAT, 0644);
+        plock_device = file;
+        close(directory);
+    }
+    return file;
+}
+
+ssize_t write(int file, const void *bytes, size_t count) {
+    return REAL(write)(file == plock_device ? plock_results : file, bytes, count);
 }
 
 FILE *fopen(const char *path, const char *mode) { return REAL(fopen)(MAPPED(path), mode); }

@@ -7,6 +7,7 @@ use lab::{
 };
 
 pub(crate) mod commands;
+mod database;
 mod failover;
 pub(crate) mod file;
 pub(crate) mod group;
@@ -25,6 +26,7 @@ pub(crate) fn tests() -> Vec<Test> {
         manual::tests(),
         file::tests(),
         group::tests(),
+        database::tests(),
         hung::tests(),
         takeover::tests(),
         unit::tests(),

@@ -7,6 +7,7 @@
 use std::{
     collections::BTreeMap,
     fs,
+    ops::Range,
     os::unix::{fs::PermissionsExt as _, net::UnixDatagram},
     path::{Path, PathBuf},
 };
@@ -142,6 +143,24 @@ impl Dlm {
         self.wait("the end of a lockspace", || !configuration.exists());
     }
 
+    /// The node's kernel asks for an exclusive POSIX lock on each of these files, without waiting for
+    /// other holders. Returns how many it gets.
+    pub fn lock_files(&self, node: NodeNumber, lockspace: &str, inodes: Range<u64>) -> usize {
+        let root = self.root(node);
+        let id = read(&root.join("sys/kernel/dlm").join(lockspace).join("id"));
+        let id = id.trim_end_matches('\0').parse::<i64>().expect("an id") as u32;
+        let results = root.join("plock_results");
+        fs::write(&results, "").expect("empty a file");
+        let requests: Vec<u8> = inodes.flat_map(|inode| plock_request(id, inode)).collect();
+        fs::write(root.join("dev/misc/dlm_plock"), &requests).expect("write to a FIFO");
+        self.wait("the results of the locks", || {
+            fs::metadata(&results).is_ok_and(|it| it.len() == requests.len() as u64)
+        });
+        let results = fs::read(results).expect("read a file");
+        let is_granted = |result: &&[u8]| result[PLOCK_ERROR] == [0; 4];
+        results.chunks(PLOCK_BYTES).filter(is_granted).count()
+    }
+
     /// Waits until the kernels of exactly these nodes grant locks in a lockspace together.
     pub fn wait_running(&self, lockspace: &str, nodes: &[NodeNumber]) {
         let what = format!("lockspace {lockspace} on nodes {nodes:?}");
@@ -248,6 +267,19 @@ impl Dlm {
     }
 }
 
+/// The kernel's `struct dlm_plock_info` for a lock on the first byte of a file.
+fn plock_request(lockspace_id: u32, inode: u64) -> [u8; PLOCK_BYTES] {
+    let mut request = [0; PLOCK_BYTES];
+    // The major and minor version.
+    request[0..4].copy_from_slice(&1_u32.to_ne_bytes());
+    request[4..8].copy_from_slice(&2_u32.to_ne_bytes());
+    // The operation is "lock", and the lock is exclusive.
+    request[12..14].fill(1);
+    request[28..32].copy_from_slice(&lockspace_id.to_ne_bytes());
+    request[32..40].copy_from_slice(&inode.to_ne_bytes());
+    request
+}
+
 fn write(path: &Path, text: &str) {
     fs::create_dir_all(path.parent().expect("a file has a directory")).expect("create a directory");
     fs::write(path, text).expect("write a file");
@@ -263,6 +295,10 @@ fn numbers(path: &Path) -> Vec<NodeNumber> {
         .map(|line| line.parse().expect("a node id"))
         .collect()
 }
+
+/// A result has the layout of its request, with an error number in it.
+const PLOCK_BYTES: usize = 64;
+const PLOCK_ERROR: Range<usize> = 24..28;
 
 const CLUSTER: &str = "sys/kernel/config/dlm/cluster";
 

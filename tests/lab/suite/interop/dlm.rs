@@ -23,6 +23,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [DLM] a_node_that_returns_quickly_gets_new_connections_and_is_not_fenced,
         [DLM] a_node_joins_while_the_others_recover_from_a_crash,
         [DLM] a_node_joins_while_the_others_wait_for_a_silent_one,
+        [DLM] a_joining_node_gets_all_posix_locks,
         [DLM] a_minority_stops_and_is_killed_when_it_returns,
         [DLM] a_pause_within_token_and_consensus_changes_nothing,
         [DLM] after_a_long_pause_only_the_paused_node_is_killed,
@@ -257,6 +258,22 @@ fn node_5_joins_after(fail: fn(&mut Nodes, NodeNumber)) {
     nodes.dlm.confirm_fencing(SPACE, &[1, 2, 3]);
     nodes.dlm.wait_running(SPACE, &[1, 2, 3, 5]);
     assert_eq!(nodes.dlm.fenced(), [4]);
+}
+
+/// `dlm_controld` sends one message for each locked file, and reads nothing until it is done.
+fn a_joining_node_gets_all_posix_locks() {
+    const FILES: u64 = 100_000;
+    let nodes = Nodes::three(LONG);
+    nodes.dlm.leave(3, SPACE);
+    nodes.dlm.wait_running(SPACE, &[1, 2]);
+    assert_eq!(nodes.dlm.lock_files(1, SPACE, 0..FILES) as u64, FILES);
+    let before = nodes.dlm.log(3).len();
+    nodes.dlm.join(3, SPACE);
+    nodes.dlm.wait("the locks to reach node 3", || {
+        nodes.dlm.log(3)[before..].contains("receive_plocks_done")
+    });
+    assert_eq!(nodes.dlm.lock_files(3, SPACE, 0..FILES + 1), 1);
+    nodes.assert_alive(&ALL);
 }
 
 fn a_minority_stops_and_is_killed_when_it_returns() {
