@@ -191,6 +191,9 @@ impl Pmxcfs {
             && let Some(message) = Message::decode(&payload)
         {
             self.forks.handle_message(sender, message);
+            if message == Message::Update && delivery.sender == self.node {
+                self.feeds.values_mut().for_each(Feed::handle_own_update);
+            }
         }
     }
 

@@ -45,8 +45,8 @@ pub(super) struct Feed {
     /// The members that have sent nothing since the group last changed. Each answers a change with
     /// its state, so the synchronisation lasts at least as long as there is one.
     silent: Vec<u32>,
-    /// For how long it has read nothing while it had events and the ring was delivering. `None` if
-    /// it has read the last change and all answers.
+    /// For how long it has neither read nor sent an update, while it had events and the ring was
+    /// delivering. `None` if it has read the last change and all answers.
     change_unread_for: Option<Duration>,
     /// When to ask next how far it has read, and the time between the last question and that one.
     query_at: Option<Instant>,
@@ -144,6 +144,13 @@ impl Feed {
                 self.silent.retain(|node| node != nodeid);
             }
             cpg::Event::TotemConfigurationChange { .. } => {}
+        }
+    }
+
+    /// pmxcfs reads nothing while it sends its database, however long that takes. That is no hang.
+    pub(super) fn handle_own_update(&mut self) {
+        if let Some(time) = &mut self.change_unread_for {
+            *time = Duration::ZERO;
         }
     }
 

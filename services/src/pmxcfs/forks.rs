@@ -148,6 +148,7 @@ impl Forks {
             }
             // pmxcfs ignores the answers to an earlier start, too.
             Message::State(..) => {}
+            Message::Update => return,
         }
         if exchange.is_complete() {
             exchange.writers.clear();

@@ -5,7 +5,7 @@
 //!
 //! | bytes  | field    | note                                                    |
 //! |--------|----------|---------------------------------------------------------|
-//! | 0..2   | kind     | 0 write, 1 start of an exchange, 2 state                |
+//! | 0..2   | kind     | 0 write, 1 start of an exchange, 2 state, 3 update      |
 //! | 4..8   | protocol | 1                                                       |
 //! | 16..32 | epoch    | in kinds 1 and 2: names the exchange                    |
 //! | 32..40 | version  | in kind 2: starts at 1, and grows by one with each write |
@@ -21,6 +21,8 @@ pub(super) enum Message {
     /// Each member answers this with its state.
     Start(Epoch),
     State(Epoch, Database),
+    /// A file that the winner of an exchange sends to those who lack it.
+    Update,
 }
 
 pub(super) type Epoch = [u8; 16];
@@ -63,6 +65,7 @@ impl Message {
                 };
                 Some(Self::State(field(bytes, 16)?, database))
             }
+            3 => Some(Self::Update),
             _ => None,
         }
     }

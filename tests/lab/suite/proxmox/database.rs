@@ -21,6 +21,10 @@ fn a_joining_node_gets_a_full_database() {
         ..Setup::new(2)
     });
     bed.run(1, FILL);
+    // The transfer then takes longer than a hung pmxcfs may block its group.
+    for node in [1, 2] {
+        bed.machines.network().limit_interface(node, 100.0, 500_000);
+    }
     bed.take_longest_gap();
     bed.join(3);
     println!("a node joins: longest gap {:.1?}", bed.take_longest_gap());
