@@ -738,8 +738,8 @@ pub(super) enum Doorbells {
 /// is empty. The threshold is far above the bursts that clients send before they read: some clients
 /// repeat a refused multicast without reading in between.
 const BEHIND_SHARE: usize = 4;
-/// It must also have sent 1/`SENT_SHARE` of the limit itself. Each of 64 equally fast senders has
-/// done so when the queues reach the threshold above.
+/// It must also have sent 1/`SENT_SHARE` of the limit itself. That is little, because each of
+/// many senders adds only a part of its own queue, and must still be held back in time.
 const SENT_SHARE: usize = 256;
 /// All connections of a [watcher](Connection::watcher) together may queue 1/`WATCHER_SHARE` of the
 /// limit for one client.
