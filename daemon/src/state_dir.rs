@@ -156,16 +156,6 @@ impl<D: Disk> StateDir<D> {
     /// Reads both files for a new incarnation. Blocks until the disk responds.
     pub(crate) fn read(&self) -> Found {
         let mut votes = self.load_votes();
-        let ring_seq = self.load();
-        // Under the original corosync, pmxcfs may have been in later groups.
-        if let LoadedVotes::Stored(stored) = &mut votes
-            && ring_seq.origin == Origin::Unusable(Unusable::Corosync)
-            && !stored.pmxcfs_group.is_empty()
-        {
-            stored.pmxcfs_group.clear();
-            // After an error, the node's next record erases it.
-            let _ = self.store_votes(stored);
-        }
         // If the holders stayed on disk, they would be believed after a crash, too.
         if let LoadedVotes::Stored(stored) = &mut votes
             && let Some(holders) = stored.lease_holders.take()
@@ -174,7 +164,7 @@ impl<D: Disk> StateDir<D> {
             stored.lease_holders = Some(holders);
         }
         Found {
-            ring_seq,
+            ring_seq: self.load(),
             votes,
             last_boot: self.load_boot(),
         }

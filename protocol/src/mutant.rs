@@ -327,10 +327,6 @@ mutants! {
     LeaversNotAwaited,
     /// pmxcfs gets another node's write before a quorum has it.
     MinorityStoresWrites,
-    /// A database of pmxcfs that the cluster has left behind can win a merge.
-    LongerBranchWins,
-    /// A daemon trusts the stored groups, even if its pmxcfs has the latest write.
-    RecordAloneDemotes,
     /// A sender gets its safe message back before the others know that it is stable.
     OwnSafeMessageFirst,
     /// A hung pmxcfs is never disconnected.

@@ -114,22 +114,6 @@ pub(crate) fn ring_need(request: &Request) -> RingNeed {
     }
 }
 
-/// The first bytes of a client's multicast to `group`, if this ordered message has them.
-pub(crate) fn start_of_multicast(message: &Bytes, group: &[u8]) -> Option<Bytes> {
-    let message = message::decode(message)
-        .ok()
-        .filter(|it| it.group == group)?;
-    match message.content {
-        CpgContent::Message(payload)
-        | CpgContent::Fragment {
-            kind: Fragment::First,
-            payload,
-            ..
-        } => Some(payload),
-        _ => None,
-    }
-}
-
 impl Cpg {
     /// A service without clients and groups. `seed` makes the iteration handles hard to guess.
     pub(crate) fn new(node: NodeId, seed: u64) -> Self {

@@ -11,7 +11,6 @@
 //! | A group that has lost quorum waits for its [`leavers`]. | After a restart, the first to return go on without the last write of the others. |
 //! | It reads each write with the quorum that the write had: see [`feed`]. | One member acknowledges a write that the others discard. |
 //! | It gets no write that only a minority has. | The database with the most writes wins a merge, so that minority undoes the first writes of the majority. |
-//! | A database that was left behind does not win a merge: see [`forks`]. | The same happens if the majority has received those writes, but not stored them. |
 //! | It may send its whole database before it reads again. | A node cannot join a cluster with a large database, and no node can write while it tries. |
 //! | It is disconnected if it hangs, and the others have quorum without it. | All nodes wait for it, until their watchdogs reset them. |
 //!
@@ -20,15 +19,13 @@
 //!
 //! A Proxmox host reports in each sync, and whenever it changes, whether its pmxcfs hangs. That is
 //! one byte, 0 or 1. In a sync, a second byte of 1 says that it is an incumbent. A third byte of 1 says
-//! that nobody should wait for its pmxcfs any longer. An optional [`LastGroup`] follows in postcard's
-//! format, and in a sync a [`leavers::SyncReport`]. A later release may append fields.
+//! that nobody should wait for its pmxcfs any longer. In a sync, a [`leavers::SyncReport`] follows in
+//! postcard's format. A later release may append fields.
 
 mod feed;
-mod forks;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
 mod leavers;
-mod message;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,25 +33,17 @@ use std::{
 };
 
 use bytes::Bytes;
-use ipc::message::{
-    ClientId, Event,
-    cpg::{Event as CpgEvent, Fragment, Request},
-};
+use ipc::message::{ClientId, Event, cpg::Request};
 use protocol::{
-    Instant, NodeId, RingId, mutant,
-    ring::{Class, Delivery, Guarantee},
+    Instant, NodeId, mutant,
+    ring::{Class, Guarantee},
 };
-use tracing::{info, warn};
+use tracing::info;
 use votes::{Tally, VoteState, lease::QuorumLease};
 
-use self::{
-    feed::Feed,
-    forks::{Forks, LastGroup},
-    leavers::Leavers,
-    message::Message,
-};
+use self::{feed::Feed, leavers::Leavers};
 use crate::{
-    cpg::{self, Cpg, TYPE_SAFE},
+    cpg::{Cpg, TYPE_SAFE},
     node::{
         codec,
         effect::{DisconnectCause, UnreadQuery},
@@ -94,7 +83,6 @@ pub(crate) struct Pmxcfs {
     /// Whether the group had enough votes at the last count.
     outcome: VoteOutcome,
     leavers: Leavers,
-    forks: Forks,
     /// Whether this node and another one of the group could be cut off together as a minority.
     has_weak_partner: bool,
     /// Whether this node has quorum: see [`Self::follow_lease`].
@@ -116,7 +104,6 @@ impl Pmxcfs {
             incumbents: BTreeSet::new(),
             outcome: VoteOutcome::TooFew,
             leavers: Leavers::default(),
-            forks: Forks::new(node.get()),
             has_weak_partner: false,
             has_lease: false,
             awaited: Vec::new(),
@@ -138,7 +125,7 @@ impl Pmxcfs {
 
     /// Starts a sync. Returns this node's report, if it is a Proxmox host. `is_intact`: all members
     /// of the last view have stayed together.
-    pub(crate) fn begin_sync(&mut self, ring: RingId, is_intact: bool) -> Option<Bytes> {
+    pub(crate) fn begin_sync(&mut self, is_intact: bool) -> Option<Bytes> {
         let this = self.node.get();
         // The other members report again in this sync.
         self.hosts.retain(|node| *node == this);
@@ -146,12 +133,11 @@ impl Pmxcfs {
         self.incumbents.clear();
         let had_votes = self.outcome != VoteOutcome::TooFew;
         let leavers = self.leavers.begin_sync(this, &self.group, had_votes);
-        self.forks.begin_sync(ring.seq.0);
         // An incumbent: its pmxcfs could write until now, and the ring has lost no member.
         let is_incumbent = is_intact && self.has_lease && self.may_have_votes();
         let hangs = u8::from(self.hung.contains(&this));
         let gives_up = false;
-        let rest = (is_incumbent, gives_up, self.forks.last(), leavers);
+        let rest = (is_incumbent, gives_up, leavers);
         self.is_host().then(|| codec::encode(hangs, &rest))
     }
 
@@ -168,11 +154,6 @@ impl Pmxcfs {
             self.leavers.handle_given_up(sender.get());
         }
         let rest = report.get(3..).unwrap_or_default();
-        let (last, rest): (Option<LastGroup>, _) =
-            postcard::take_from_bytes(rest).unwrap_or_default();
-        if let Some(group) = last {
-            self.forks.learn(group);
-        }
         if let Ok(leavers) = postcard::from_bytes(rest) {
             self.leavers.handle_report(sender.get(), leavers);
         }
@@ -180,20 +161,6 @@ impl Pmxcfs {
         if sender != self.node {
             self.hosts.insert(sender.get());
             self.set_hung(sender, report.first() != Some(&0));
-        }
-    }
-
-    /// Follows the exchanges of the group, even while the local pmxcfs is away. Takes a message of cpg.
-    pub(crate) fn observe(&mut self, delivery: &Delivery) {
-        let sender = delivery.sender.get();
-        if self.group.contains(&sender)
-            && let Some(payload) = cpg::start_of_multicast(&delivery.message, GROUP)
-            && let Some(message) = Message::decode(&payload)
-        {
-            self.forks.handle_message(sender, message);
-            if message == Message::Update && delivery.sender == self.node {
-                self.feeds.values_mut().for_each(Feed::handle_own_update);
-            }
         }
     }
 
@@ -205,10 +172,7 @@ impl Pmxcfs {
 
     /// Counts the votes of the group. All members do so at the same position in the total order.
     pub(crate) fn count(&mut self, cpg: &Cpg, votes: &VoteState) {
-        if self.has_group_changed(cpg) {
-            self.group = cpg.nodes_in(GROUP).map(NodeId::get).collect();
-            self.forks.handle_change(&self.group);
-        }
+        self.group = cpg.nodes_in(GROUP).map(NodeId::get).collect();
         self.hosts.extend(&self.group);
         // No member has Proxmox.
         if self.hosts.is_empty() {
@@ -321,32 +285,10 @@ impl Pmxcfs {
     }
 }
 
-/// The last group on stable storage.
-impl Pmxcfs {
-    /// Takes what [`Self::record_group`] has returned to an earlier incarnation.
-    pub(crate) fn restore(&mut self, stored: &[u8]) {
-        self.forks.restore(stored);
-    }
-
-    /// Notices that a new group can write. If this node is in it, returns the bytes to store.
-    pub(crate) fn record_group(&mut self, out: &mut Outbox) -> Option<Vec<u8>> {
-        if self.outcome != VoteOutcome::Enough || !self.forks.record(self.has_lease) {
-            return None;
-        }
-        // A node that has joined the ring during the exchange knows its result only from a report.
-        if self.is_host() {
-            self.send_report(false, out);
-        }
-        let is_member = self.group.contains(&self.node.get());
-        is_member.then(|| self.forks.to_stored())
-    }
-}
-
 /// The local pmxcfs.
 impl Pmxcfs {
-    /// Whether a pmxcfs is connected here, or in the group on any node.
-    pub(crate) fn is_in_use(&self) -> bool {
-        !self.feeds.is_empty() || !self.group.is_empty()
+    pub(crate) fn is_connected(&self) -> bool {
+        !self.feeds.is_empty()
     }
 
     /// A process has asked to join the group on this connection. That is how pmxcfs is recognised.
@@ -385,38 +327,13 @@ impl Pmxcfs {
         }
     }
 
-    /// Lowers the version in a state of pmxcfs, if its database must not win: see [`forks`].
-    pub(crate) fn demote(&self, client: ClientId, request: &mut Request) {
-        if let Request::Multicast { message: bytes, .. }
-        | Request::PartialMulticast {
-            kind: Some(Fragment::First),
-            fragment: bytes,
-            ..
-        } = request
-            && self.feeds.values().any(|feed| feed.is_for(client))
-            && let Some(Message::State(epoch, database)) = Message::decode(bytes)
-            && self.forks.must_demote(epoch, database)
-        {
-            warn!(
-                "/etc/pve here has writes that the other nodes lack, and they have gone on with \
-                 quorum: their database will replace this one; check the changes that were in \
-                 progress when this node left"
-            );
-            *bytes = message::demote(bytes);
-        }
-    }
-
     /// Returns the event, unless it is one of the group for pmxcfs.
     pub(crate) fn filter(&mut self, client: ClientId, event: Event) -> Option<Event> {
         let may_have_votes = self.may_have_votes();
         let Some(feed) = self.feeds.values_mut().find(|feed| feed.is_for(client)) else {
             return Some(event);
         };
-        // If a node leaves and returns in one sync, `count` sees no change.
-        if matches!(event, Event::Cpg(CpgEvent::ConfigurationChange { .. })) {
-            self.forks.handle_change(&self.group);
-        }
-        feed.push(event, may_have_votes);
+        feed.push(event, may_have_votes, self.node);
         None
     }
 
@@ -425,10 +342,7 @@ impl Pmxcfs {
         if mutant!(LastWritesKeepQuorum) {
             return self.feeds.values_mut().for_each(|feed| feed.decide(true));
         }
-        self.feeds.values_mut().for_each(Feed::deny);
-        if !self.forks.awaits_states() {
-            self.feeds.values_mut().for_each(|feed| feed.decide(false));
-        }
+        self.feeds.values_mut().for_each(|feed| feed.decide(false));
     }
 
     /// Sends pmxcfs what it may read now. `is_regular`: the ring is synchronised, and not ending.
@@ -442,7 +356,7 @@ impl Pmxcfs {
         let may_have_quorum = self.has_lease && self.may_have_votes();
         let is_decided = is_regular && self.outcome != VoteOutcome::Undecided;
         for feed in self.feeds.values_mut() {
-            if is_decided && !self.forks.awaits_states() {
+            if is_decided {
                 feed.decide(may_have_quorum);
             }
             // Until the ring and the votes are settled, pmxcfs can lose quorum, but not gain it.
@@ -459,7 +373,7 @@ impl Pmxcfs {
     fn send_report(&self, gives_up: bool, out: &mut Outbox) {
         let hangs = self.hung.contains(&self.node.get());
         let is_incumbent = false;
-        let report = (hangs, is_incumbent, gives_up, self.forks.last());
+        let report = (hangs, is_incumbent, gives_up);
         let report = codec::encode(Topic::Pmxcfs as u8, &report);
         out.send(OrderedMessage::own(
             Class::Control,

@@ -212,18 +212,3 @@ fn only_the_next_start_reads_the_lease_holders_of_an_orderly_stop() {
     fs::create_dir(state.path().join(".votes.new")).expect("it blocks writes");
     assert_eq!(state.read().votes, LoadedVotes::Stored(running));
 }
-
-#[test]
-fn the_group_of_pmxcfs_is_erased_if_corosync_has_run_since() {
-    let (_parent, state) = fresh();
-    let plain = votes_file::tests::example(9);
-    let with_group = StoredVotes {
-        pmxcfs_group: vec![1],
-        ..plain.clone()
-    };
-    state.store_votes(&with_group).expect("stored");
-    assert_eq!(state.read().votes, LoadedVotes::Stored(with_group));
-    fs::write(state.ring_seq_file(), [0; 8]).expect("written");
-    assert_eq!(state.read().votes, LoadedVotes::Stored(plain.clone()));
-    assert_eq!(state.load_votes(), LoadedVotes::Stored(plain));
-}

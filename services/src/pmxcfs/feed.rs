@@ -9,7 +9,7 @@
 use std::{collections::VecDeque, time::Duration};
 
 use ipc::message::{ClientId, Encode as _, Event, cpg};
-use protocol::{Instant, mutant};
+use protocol::{Instant, NodeId, mutant};
 
 use crate::{
     node::{
@@ -119,10 +119,10 @@ impl Feed {
 
     /// Takes the next event of the group. It waits for [`decide`](Self::decide), which can still
     /// take its quorum away.
-    pub(super) fn push(&mut self, event: Event, is_quorate: bool) {
+    pub(super) fn push(&mut self, event: Event, is_quorate: bool, this: NodeId) {
         match &event {
-            Event::Cpg(event) => self.follow_sync(event),
-            Event::CpgLong(long) => self.follow_sync(&long.event),
+            Event::Cpg(event) => self.follow_sync(event, this),
+            Event::CpgLong(long) => self.follow_sync(&long.event, this),
             _ => {}
         }
         self.bytes += bytes_of(&event);
@@ -131,7 +131,7 @@ impl Feed {
 
     /// Tracks the state exchange that pmxcfs runs after each change of its group. Only during that
     /// exchange does a pmxcfs that stops reading count as hung.
-    fn follow_sync(&mut self, event: &cpg::Event) {
+    fn follow_sync(&mut self, event: &cpg::Event, this: NodeId) {
         match event {
             cpg::Event::ConfigurationChange { members, .. } => {
                 self.change_unread_for.get_or_insert_default();
@@ -140,24 +140,25 @@ impl Feed {
                     self.silent.extend(members.iter().map(|it| it.nodeid));
                 }
             }
-            cpg::Event::Deliver { nodeid, .. } | cpg::Event::PartialDeliver { nodeid, .. } => {
-                self.silent.retain(|node| node != nodeid);
+            cpg::Event::Deliver {
+                nodeid, message, ..
             }
-            cpg::Event::TotemConfigurationChange { .. } => {}
-        }
-    }
-
-    /// pmxcfs reads nothing while it sends its database, however long that takes. That is no hang.
-    pub(super) fn handle_own_update(&mut self) {
-        if let Some(time) = &mut self.change_unread_for {
-            *time = Duration::ZERO;
-        }
-    }
-
-    /// The events so far have no quorum, whatever is decided later.
-    pub(super) fn deny(&mut self) {
-        for event in &mut self.undecided {
-            event.is_quorate = false;
+            | cpg::Event::PartialDeliver {
+                nodeid,
+                kind: cpg::Fragment::First,
+                fragment: message,
+                ..
+            } => {
+                self.silent.retain(|node| node != nodeid);
+                // pmxcfs reads nothing while it sends its database, however long that takes.
+                if *nodeid == this.get()
+                    && message.starts_with(&KIND_UPDATE.to_ne_bytes())
+                    && let Some(time) = &mut self.change_unread_for
+                {
+                    *time = Duration::ZERO;
+                }
+            }
+            cpg::Event::PartialDeliver { .. } | cpg::Event::TotemConfigurationChange { .. } => {}
         }
     }
 
@@ -272,6 +273,10 @@ fn bytes_of(event: &Event) -> usize {
     size_of::<GroupEvent>() + event.encoded_bytes()
 }
 
+/// The first two bytes of a message with which pmxcfs sends a file to the members that lack it
+/// (`dfsm.c` in pve-cluster 9.1.6). The daemon reads nothing else of its messages.
+const KIND_UPDATE: u16 = 3;
+
 /// What the IPC server queues for pmxcfs before it disconnects it. A whole database must fit: if
 /// quorum changes while pmxcfs sends one, its own messages wait here until it is done.
 pub(super) const BYTES_MAX: usize = 256 << 20;
@@ -299,7 +304,7 @@ mod tests {
             message: Bytes::from(vec![0; 1 << 20]),
         });
         let mut is_evicted_after = |files| {
-            (0..files).for_each(|_| feed.push(file.clone(), true));
+            (0..files).for_each(|_| feed.push(file.clone(), true, NodeId::new(1).unwrap()));
             feed.decide(true);
             feed.send(Instant::ZERO, true, &mut quorum, &mut out);
             std::iter::from_fn(|| out.pop()).any(|action| matches!(action, Action::Evict(..)))

@@ -27,8 +27,6 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::JoinEndsGroupQuorum => scenario!(the_others_return_to_a_forced_node),
         M::LeaversNotAwaited => scenario!(the_last_writer_returns_last),
         M::MinorityStoresWrites => scenario!(a_minority_returns_to_an_idle_majority),
-        M::LongerBranchWins => scenario!(the_longer_branch_returns),
-        M::RecordAloneDemotes => scenario!(a_node_forgets_its_return),
         M::OwnSafeMessageFirst => scenario!(a_safe_message_reaches_its_sender_last),
         M::HungPmxcfsStays => scenario!(a_disk_hangs_and_another_node_restarts),
         M::NeededPmxcfsDisconnected => scenario!(the_only_witness_hangs),

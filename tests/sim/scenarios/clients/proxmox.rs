@@ -2,9 +2,12 @@
 
 mod plans;
 
-use std::{collections::BTreeMap, env, panic};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    env, panic,
+};
 
-use sim::proxmox::Round;
+use sim::proxmox::{Excuse, Load, Round};
 
 #[test]
 fn a_node_that_is_cut_off_acknowledges_no_write() {
@@ -75,9 +78,19 @@ fn a_minority_undoes_no_write_of_the_majority() {
     plans::a_minority_returns_to_an_idle_majority();
 }
 
+/// Only node 1 stores the last writes of node 3. The others then make a single one without it. Which
+/// database wins is the choice of pmxcfs, and each replica checks that no daemon has changed a state.
 #[test]
-fn unacknowledged_writes_undo_no_later_one() {
-    plans::the_longer_branch_returns();
+fn the_database_with_more_writes_wins_even_if_they_have_failed() {
+    let excuses = (0..10).filter_map(|time| {
+        let mut round = Round::with_faults(plans::THREE + 8 * time, "split:3:9:0 power:1:20:1");
+        round.load = Load::Burst;
+        round.play().expect("within the stated limit").excuse
+    });
+    assert_eq!(
+        BTreeSet::from_iter(excuses),
+        [Excuse::FailedWritesWon].into()
+    );
 }
 
 #[test]
@@ -88,11 +101,6 @@ fn a_hung_state_directory_delays_no_write() {
         plans::gaps(&round)
     };
     assert_eq!(gaps(&[0, 1, 2]), gaps(&[]));
-}
-
-#[test]
-fn a_return_that_was_not_stored_loses_no_write() {
-    plans::a_node_forgets_its_return();
 }
 
 #[test]

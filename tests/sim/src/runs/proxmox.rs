@@ -37,8 +37,6 @@ pub struct Round {
     write_pause_max: Duration,
     /// Who writes, and when.
     pub load: Load,
-    /// Whether a daemon that starts finds no group of pmxcfs in its state directory.
-    pub loses_stored_groups: bool,
     /// The indices of the nodes whose state directories hang until the last fault ends, while
     /// pmxcfs can still write.
     pub hung_state_dirs: Vec<usize>,
@@ -71,6 +69,8 @@ pub enum Excuse {
     /// The second fault struck while the write was being delivered, and cost those members their
     /// quorum before they had stored it. Decision 0031 has an example.
     QuorumLostFirst,
+    /// A node has returned with more failed writes than the others had made since.
+    FailedWritesWon,
     /// The two nodes of a pair had quorum in turn.
     PairInTurn,
 }
@@ -119,7 +119,6 @@ impl Round {
             event_time_max: Duration::from_micros(*dice.pick(&[50, 500, 5_000])),
             write_pause_max: Duration::from_millis(*dice.pick(&[120, 400, 1_000])),
             load: *dice.pick(&[Load::Steady, Load::Steady, Load::Burst]),
-            loses_stored_groups: false,
             hung_state_dirs: (0..nodes)
                 .filter(|node| *node as u64 == 15 - seed / 32 % 16)
                 .collect(),
@@ -171,7 +170,11 @@ impl Round {
         if let Some([older, newer]) = ledger.fork(database(&cluster, 0)) {
             let story =
                 || format!("acknowledged writes: only one is left of {older:?} and {newer:?}");
-            excuse = Some(self.excuse(older, newer, ledger).ok_or_else(story)?);
+            excuse = self.excuse(older, newer, ledger);
+            if self.faults.len() > 1 && ledger.have_failed_writes_won(database(&cluster, 0)) {
+                excuse.get_or_insert(Excuse::FailedWritesWon);
+            }
+            excuse.ok_or_else(story)?;
         }
         let gaps = hosts.map(|node| longest_gap(ledger, node)).collect();
         Ok(RoundResult { excuse, gaps })

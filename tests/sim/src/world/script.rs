@@ -150,15 +150,6 @@ impl World {
         self.nodes[index].disk.lose_votes();
     }
 
-    /// Deletes only the group of pmxcfs from them.
-    pub(crate) fn lose_pmxcfs_group(&mut self, index: usize) {
-        let disk = &mut self.nodes[index].disk;
-        if let votes::VoteHistory::Stored(mut votes) = disk.votes() {
-            votes.pmxcfs_group.clear();
-            disk.set_votes(votes);
-        }
-    }
-
     /// An operator on a node sets the node's votes.
     #[track_caller]
     pub fn set_votes(&mut self, name: &str, votes: u32) {

@@ -66,45 +66,12 @@ pub(crate) fn a_pair_merges_before_its_qdevice_has_chosen() {
     }
 }
 
-/// Node 5 receives writes of node 4 that the other three never get. Then all daemons forget
-/// which side has gone on.
+/// Node 5 receives writes of node 4 that the other three never get.
 pub(crate) fn a_minority_returns_to_an_idle_majority() {
-    let faults = "split:4:20:0 crash:1:1:10 crash:2:1:10 crash:3:1:10 crash:4:1:10 crash:5:1:10";
     for time in 0..10 {
-        let mut round = Round::with_faults(FIVE + 8 * time, faults);
+        let mut round = Round::with_faults(FIVE + 8 * time, "split:4:9:0");
         round.load = Load::Burst;
-        round.loses_stored_groups = true;
         gaps(&round);
-    }
-}
-
-/// Node 1 returns while node 2 is down, and cannot store that. It restarts, and meets only node 2.
-pub(crate) fn a_node_forgets_its_return() {
-    for restarts in ["", "crash:1:1:30"] {
-        let faults = format!("power:1:20:0 power:2:35:15 {restarts} crash:1:1:45 power:3:30:45");
-        for time in 0..10 {
-            let mut round = steady(THREE + 8 * time, &faults);
-            round.hung_state_dirs = vec![0];
-            gaps(&round);
-        }
-    }
-}
-
-/// Only node 1 stores the last writes of node 3. The others then make a single one without it.
-pub(crate) fn the_longer_branch_returns() {
-    for absence in [
-        "stall:1:16:1.7",
-        "power:1:20:1",
-        // All daemons have restarted when it returns.
-        "power:1:30:1 crash:2:1:22 crash:3:1:22",
-        // It has restarted, and meets only one of the others.
-        "power:1:25:1 power:3:30:22",
-    ] {
-        for time in 0..10 {
-            let mut round = Round::with_faults(THREE + 8 * time, &format!("split:3:9:0 {absence}"));
-            round.load = Load::Burst;
-            gaps(&round);
-        }
     }
 }
 

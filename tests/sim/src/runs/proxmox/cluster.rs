@@ -226,9 +226,6 @@ impl<'a> Cluster<'a> {
             );
             let world = &mut self.around.world;
             if world.nodes()[node].executive.is_none() && !is_kept_down {
-                if self.round.loses_stored_groups {
-                    world.lose_pmxcfs_group(node);
-                }
                 world.set_powered(node, true);
                 world.start(node);
             }

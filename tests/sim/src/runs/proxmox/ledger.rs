@@ -67,6 +67,20 @@ impl Ledger {
         positions.map(|position| self.steps[position].1).collect()
     }
 
+    /// Whether `database` has won a merge by writes that were never acknowledged: they are older
+    /// than the first lost write, its writer did not have them, and they outnumber all lost ones.
+    pub(super) fn have_failed_writes_won(&self, database: Database) -> bool {
+        let mut failed = self.writes(database);
+        let mut lost = Vec::from_iter(&self.acknowledged);
+        lost.retain(|it| !failed.remove(&it.write));
+        let Some(first) = lost.first() else {
+            return false;
+        };
+        let shared = self.writes(first.database);
+        failed.retain(|write| write.sent < first.write.sent && !shared.contains(write));
+        failed.len() >= lost.len()
+    }
+
     /// If `database` lacks an acknowledged write, returns where the history has forked: the first
     /// such write, and the first acknowledged one on the other branch. The older one comes first.
     pub(super) fn fork(&self, database: Database) -> Option<[&Acknowledgement; 2]> {

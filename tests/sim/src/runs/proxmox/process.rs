@@ -200,11 +200,11 @@ impl Process {
             }
             cpg::Event::Deliver {
                 nodeid,
-                mut message,
+                message: mut head,
                 ..
             } => {
-                let message = messages[message.split_off(HEAD_BYTES).get_u32() as usize]
-                    .as_received(&message);
+                let message = messages[head.split_off(HEAD_BYTES).get_u32() as usize];
+                assert_eq!(head, message.head()[..], "unchanged: {message:?}");
                 world.tell(|| format!("pmxcfs {} reads {message:?}", self.node));
                 self.replica
                     .handle_message(now, nodeid as usize - 1, message, ledger);

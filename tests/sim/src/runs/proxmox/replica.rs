@@ -18,7 +18,7 @@ pub(super) enum Message {
     Update(Epoch, Database),
 }
 
-/// The part of a message that daemons read.
+/// The part of a message that has the layout of pmxcfs, so that daemons could be tempted by it.
 pub(super) const HEAD_BYTES: usize = 64;
 
 impl Message {
@@ -44,19 +44,6 @@ impl Message {
             put(52, &second.to_ne_bytes());
         }
         head
-    }
-
-    /// The message after a daemon may have set the version in its `head` to zero.
-    pub(super) fn as_received(mut self, head: &[u8]) -> Self {
-        let mut expected = self.head();
-        if let Self::State(_, database) = &mut self
-            && head != expected
-        {
-            database.version = (0, 0);
-            expected[32..40].fill(0);
-        }
-        assert_eq!(head, expected, "a daemon has damaged {self:?}");
-        self
     }
 }
 
@@ -200,7 +187,6 @@ impl Replica {
         let equal = self.states.iter().filter(|(_, it)| **it == winner);
         self.synced = equal.map(|(node, _)| *node).collect();
         if leader == self.node {
-            assert_eq!(winner, self.database, "a demoted state has won");
             self.outgoing.push(Message::Update(self.epoch, winner));
         }
         self.mode = if self.synced.contains(&self.node) {
