@@ -72,15 +72,8 @@ impl Cfg {
 
     /// The number of clients that want to be asked before the node stops.
     pub(crate) fn trackers(&self) -> usize {
-        self.tracking_clients().count()
-    }
-
-    /// Those clients, ascending.
-    pub(crate) fn tracking_clients(&self) -> impl Iterator<Item = ClientId> {
-        self.clients
-            .iter()
-            .filter(|(_, tracking)| **tracking == ShutdownTracking::On)
-            .map(|(client, _)| *client)
+        let is_on = |tracking: &&ShutdownTracking| **tracking == ShutdownTracking::On;
+        self.clients.values().filter(is_on).count()
     }
 
     /// Sets how long tracking clients may take to object to a shutdown. `None`: the default. A

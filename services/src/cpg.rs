@@ -167,12 +167,6 @@ impl Cpg {
         membership.is_some_and(|membership| membership.group.as_bytes() == name)
     }
 
-    /// Whether any local client [has joined](Self::has_joined) this group.
-    pub(crate) fn is_joined_here(&self, name: &[u8]) -> bool {
-        let mut memberships = self.connections.values().filter_map(|it| it.state.sender());
-        memberships.any(|membership| membership.group.as_bytes() == name)
-    }
-
     /// Adds a client that has connected.
     pub(crate) fn connect(&mut self, client: ClientId, caller: Caller) {
         self.connections.insert(client, Connection::new(caller));

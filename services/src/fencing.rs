@@ -7,7 +7,7 @@
 //! | the controller hears of a lost quorum later | the ring cannot deliver | Its outdated "no quorum" gets healthy nodes reset. | Debian 12 | `ControllerHearsLeaseGap` |
 //! | a ring without the majority first; the ring does this for every client | this node was evicted | The controller acts on the others' loss with quorum. | Debian 12 | `EvictedMergesAtOnce` |
 //! | the merge waits until that ring's events are read | the same | The controller erases the others' promotion scores. | Debian 12 | `RejoinBeforeRead` |
-//! | a node that the others wait for exits: see [`evictions`] | diskless sbd; an eviction, or a respawned controller | Its return ends sbd's countdown, but not the others' wait. | Debian 12 | `EvictedNodeRejoins` |
+//! | a node that the others wait for exits: see [`evictions`] | diskless sbd, an eviction | Its return ends sbd's countdown, but not the others' wait. | Debian 12 | `EvictedNodeRejoins` |
 //! | sbd gets no sign of life, and a view without quorum is an exit | diskless sbd; the view is late, after a pause or a second failure | The countdown starts too late, and ends after that wait. | Debian 12 | `SbdReassuredAfterPause` |
 //! | the fencer's messages wait: see [`fencer_delay`] | diskless sbd, an eviction | With 5 s and 10 s, the wait ends before the reset. | Debian 12 | `FencerNotDelayed` |
 //! | a returning quorum waits for stragglers | the same | After a dead switch, the last ports' nodes are reset. | Debian 12 | `StragglersEvicted` |
@@ -60,8 +60,6 @@ pub(crate) struct Fencing {
     pause: Option<Pause>,
     deadline: ViewDeadline,
     fencer_delay: FencerDelay,
-    /// The shutdown trackers when a controller was last seen. One is Pacemaker's main process.
-    controller_parents: Vec<ClientId>,
     /// See [`Self::is_silent`].
     silent_until: Option<Instant>,
 }
@@ -84,7 +82,6 @@ impl Fencing {
             pause: None,
             deadline: ViewDeadline::default(),
             fencer_delay: FencerDelay::default(),
-            controller_parents: Vec::new(),
             silent_until: None,
         }
     }
@@ -146,29 +143,6 @@ impl Fencing {
             return Vec::new();
         }
         evicted
-    }
-
-    /// A client may have become the controller, or a shutdown tracker.
-    pub(crate) fn follow_clients(&mut self, cpg: &Cpg, cfg: &Cfg) {
-        if cpg.is_joined_here(CONTROLLER_GROUP) {
-            self.controller_parents = cfg.tracking_clients().collect();
-        }
-    }
-
-    /// Whether this node must exit instead of letting a client join this group.
-    ///
-    /// The others also begin their wait when a controller fails. Its main process respawns it, and
-    /// sbd ends its countdown. After an orderly restart, that process is a new one.
-    pub(crate) fn is_fatal_join(&self, group: &[u8], cpg: &Cpg, cfg: &Cfg) -> bool {
-        // While the controller is still in its group, it has not failed.
-        if group != CONTROLLER_GROUP || cpg.is_joined_here(group) {
-            return false;
-        }
-        let parents = &self.controller_parents;
-        // Without known parents, two empty lists would make the first controller look respawned.
-        let is_respawned =
-            !parents.is_empty() && cfg.tracking_clients().eq(parents.iter().copied());
-        is_respawned && self.relies_on_reset(self.mode(cpg, cfg))
     }
 
     /// How long a ring of these members waits before it regains quorum, because the nodes that are

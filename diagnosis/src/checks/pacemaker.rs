@@ -18,7 +18,8 @@ pub(super) fn check(facts: &Facts, found: &mut Found) {
     }
     if facts.lacks_fence_reaction {
         let text = "fence-reaction is not panic: if sbd has not reset a node that the others take \
-                    for fenced, pacemaker exits there and leaves its resources running";
+                    for fenced, pacemaker exits there and leaves its resources running, so they \
+                    can run on two nodes";
         found
             .add(Warning, Cause::SbdSettings, [], text)
             .propose(Remedy::PanicWhenFenced);

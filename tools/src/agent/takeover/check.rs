@@ -206,7 +206,8 @@ impl Checks {
         }
         if watchdog::lacks_fence_reaction(&ring::daemon()) {
             self.findings.push(Finding::Note(format!(
-                "a node that outlives its fencing by sbd would keep its resources running: {}",
+                "a node that outlives its fencing by sbd would keep its resources running, so they \
+                 could run on two nodes: {}",
                 Remedy::PanicWhenFenced
             )));
         }

@@ -315,28 +315,20 @@ fn other_clients_than_the_fencer_stall_no_longer_than_token_and_consensus() {
     assert!(!can_start_fencing(&mut net));
 }
 
+/// The controller also exits when the scheduler crashes, and that can happen on each node in turn.
 #[test]
-fn a_respawned_controller_ends_the_daemon_and_a_restart_of_pacemaker_does_not() {
-    for (is_restart, expected) in [(false, &[2][..]), (true, &[])] {
-        let mut net = cluster(3);
-        join_group(&mut net, 2, CONTROLLER_CPG.0, b"crmd\0");
+fn a_respawned_controller_joins_again_and_ends_no_daemon() {
+    let mut net = cluster(3);
+    for node in 1..=3 {
+        join_group(&mut net, node, CONTROLLER_CPG.0, b"crmd\0");
         net.run_for(SETTLED);
-        net.ask(2, CONTROLLER_CPG.0, cpg::Request::Finalize);
+        net.ask(node, CONTROLLER_CPG.0, cpg::Request::Finalize);
         net.run_for(Duration::from_secs(1));
-        if is_restart {
-            net.with(2, |executive, now| {
-                let stop = Request::Cfg(cfg::Request::TrackStop);
-                executive.handle(now, NodeInput::Request(PACEMAKER, stop));
-                let joined = ClientChange::Joined(Service::Cfg, ClientProcess::ROOT);
-                executive.handle(now, NodeInput::Client(OTHER_TRACKER, joined));
-                let track = Request::Cfg(cfg::Request::TrackStart { flags: 0 });
-                executive.handle(now, NodeInput::Request(OTHER_TRACKER, track));
-            });
-        }
-        join_group(&mut net, 2, 8, b"crmd\0");
+        join_group(&mut net, node, 8, b"crmd\0");
         net.run_for(SETTLED);
-        assert_eq!(evicted(&net), expected);
     }
+    assert_whole(&net, "after the respawns");
+    assert_eq!(group_sizes(&mut net, 3).last(), Some(&3));
 }
 
 #[test]
