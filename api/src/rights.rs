@@ -12,7 +12,8 @@ pub enum Right {
     /// Also join groups, send and receive messages, and have sessions. Clients that run on a cluster
     /// need no more.
     Use,
-    /// Also stop nodes, reload, change votes, vote as a quorum device, and write to cmap.
+    /// Also stop nodes, reload, change votes, vote as a quorum device, write to cmap, and join the
+    /// groups of sbd, the DLM and Proxmox VE.
     Manage,
     /// Also write local settings in cmap, replace the configuration files of all nodes, and let
     /// machines join. Only root and the daemon's own user have this right: it is a right on the

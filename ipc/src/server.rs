@@ -355,8 +355,7 @@ impl Server {
 
     /// Marks a client that sends its whole state to a new member, and reads nothing meanwhile, not
     /// even its own messages. If its unread events held it back, it would never finish. So only
-    /// [`Limits::event_queues_bytes_max`] applies to them. Does nothing if the client is gone or
-    /// unprivileged.
+    /// [`Limits::event_queues_bytes_max`] applies to them. Does nothing if the client is gone.
     pub fn allow_state_transfer(&mut self, client: ClientId) {
         if let Some(connection) = self.slots.get_mut(client) {
             connection.allow_state_transfer();

@@ -55,6 +55,8 @@ pub(crate) struct Fencing {
     node: NodeId,
     /// The local sbd is known to have a disk, through which the others can reset this node.
     sbd_has_disk: bool,
+    /// Pacemaker was running after the last input: see [`Self::has_pacemaker`].
+    had_pacemaker: bool,
     evictions: Evictions,
     /// `None` once the token or a new view has shown what the others did meanwhile.
     pause: Option<Pause>,
@@ -78,6 +80,7 @@ impl Fencing {
         Self {
             node,
             sbd_has_disk: false,
+            had_pacemaker: false,
             evictions: Evictions::default(),
             pause: None,
             deadline: ViewDeadline::default(),
@@ -90,12 +93,25 @@ impl Fencing {
         self.sbd_has_disk = true;
     }
 
-    /// Pacemaker's main process tracks shutdowns. Its controller and the resources can outlive it.
+    /// Follows each input of the node.
+    pub(crate) fn watch_pacemaker(&mut self, cpg: &Cpg, cfg: &Cfg) {
+        self.had_pacemaker = self.has_pacemaker(cpg, cfg);
+    }
+
+    /// Pacemaker's main process tracks shutdowns, which needs the right to manage. Its controller
+    /// and the resources can outlive it. A controller alone proves nothing, because it is not
+    /// privileged, and any user of the cluster can join its group.
+    fn has_pacemaker(&self, cpg: &Cpg, cfg: &Cfg) -> bool {
+        cfg.trackers() > 0 || (self.had_pacemaker && self.is_in(CONTROLLER_GROUP, cpg))
+    }
+
+    fn is_in(&self, group: &[u8], cpg: &Cpg) -> bool {
+        cpg.nodes_in(group).any(|node| node == self.node)
+    }
+
     pub(crate) fn mode(&self, cpg: &Cpg, cfg: &Cfg) -> FencingMode {
-        let is_in = |group| cpg.nodes_in(group).any(|node| node == self.node);
-        let has_pacemaker = cfg.trackers() > 0 || is_in(CONTROLLER_GROUP);
-        let has_diskless_sbd = !self.sbd_has_disk && is_in(SBD_GROUP);
-        match (has_pacemaker, has_diskless_sbd) {
+        let has_diskless_sbd = !self.sbd_has_disk && self.is_in(SBD_GROUP, cpg);
+        match (self.has_pacemaker(cpg, cfg), has_diskless_sbd) {
             (false, false) => FencingMode::None,
             (false, true) => FencingMode::DisklessSbd,
             (true, false) => FencingMode::Pacemaker,

@@ -294,12 +294,7 @@ impl Pmxcfs {
     /// A process has asked to join the group on this connection. That is how pmxcfs is recognised.
     pub(crate) fn handle_join(&mut self, client: ClientId, admission: &Admission) {
         if let Some(pid) = admission.pid_of(client) {
-            let bytes_max = if admission.is_manager(client) {
-                feed::BYTES_MAX
-            } else {
-                feed::UNPRIVILEGED_BYTES_MAX
-            };
-            self.feeds.insert(pid, Feed::new(pid, client, bytes_max));
+            self.feeds.insert(pid, Feed::new(pid, client));
             self.follow_connections(admission);
         }
     }

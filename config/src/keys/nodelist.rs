@@ -112,9 +112,10 @@ pub(super) static UIDGID: Section = Section {
             .in_use(|it| it.ipc.gids.to_value()),
         /// The access level. "read": query members, links, quorum, keys and statistics, for
         /// monitoring. "use": also join groups, and send and receive messages. "manage": also stop
-        /// nodes, reload, change votes, act as a quorum device, and write cmap keys other than
-        /// local settings. If several sections match, the highest level applies. If a reload lowers
-        /// the level, the affected clients are disconnected.
+        /// nodes, reload, change votes, act as a quorum device, write cmap keys other than local
+        /// settings, and join groups whose names begin with "sbd:", "dlm:" or "pve_". If several
+        /// sections match, the highest level applies. If a reload lowers the level, the affected
+        /// clients are disconnected.
         choice("may", &["read", "use", "manage"])
             .local()
             .or("\"use\"")

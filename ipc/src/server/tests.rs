@@ -675,8 +675,7 @@ fn a_client_that_is_behind_is_held_only_for_what_it_sends_itself() {
 }
 
 #[test]
-#[ignore = "needs root"]
-fn only_the_limit_for_all_ends_a_state_transfer_of_root() {
+fn only_the_limit_for_all_ends_a_state_transfer() {
     let running = Running::start("transfer", Transport::SharedMemory, small_queue());
     let (mut root, root_id) = running.join();
     running.with(move |server| server.allow_state_transfer(root_id));
@@ -687,14 +686,6 @@ fn only_the_limit_for_all_ends_a_state_transfer_of_root() {
     running.deliver(root_id, 20);
     assert!(
         matches!(running.gone(), (id, GoneCause::EventQueueFull { max: 10_000_000, .. }) if id == root_id)
-    );
-
-    let _friend = as_user(FRIEND, || open(&running.instance).expect("permitted"));
-    let friend_id = running.joined();
-    running.with(move |server| server.allow_state_transfer(friend_id));
-    running.deliver(friend_id, 60);
-    assert!(
-        matches!(running.gone(), (id, GoneCause::EventQueueFull { max: 4_000_000, .. }) if id == friend_id)
     );
 }
 

@@ -147,12 +147,6 @@ impl Admission {
         Some(self.callers.get(&client)?.process.pid).filter(|&pid| pid != 0)
     }
 
-    /// Whether a client manages the cluster.
-    pub(crate) fn is_manager(&self, client: ClientId) -> bool {
-        let caller = self.callers.get(&client);
-        caller.is_some_and(|caller| caller.priority == Priority::Manager)
-    }
-
     /// All connections of a process.
     pub(crate) fn of_process(&self, pid: u32) -> impl Iterator<Item = ClientId> {
         self.callers
@@ -309,6 +303,11 @@ pub(crate) fn rule(request: &Request) -> (Right, &'static str) {
             cpg::Request::IterationFinalize { .. } => (Read, "cpg_iteration_finalize"),
             cpg::Request::Leave { .. } => (Read, "cpg_leave"),
             cpg::Request::Finalize => (Read, "cpg_finalize"),
+            cpg::Request::Join {
+                group: Some(group), ..
+            } if is_reserved(group.as_bytes()) => {
+                (Manage, "cpg_join of a group named sbd:*, dlm:* or pve_*")
+            }
             cpg::Request::Join { .. } => (Use, "cpg_join"),
             cpg::Request::Multicast { .. } => (Use, "cpg_mcast_joined"),
             cpg::Request::PartialMulticast { .. } => (Use, "cpg_mcast_joined"),
@@ -348,4 +347,11 @@ pub(crate) fn rule(request: &Request) -> (Right, &'static str) {
         // It is answered with an error.
         Request::Unknown => (Read, "an unknown request"),
     }
+}
+
+/// Whether the members of this group change what the daemon does. For example, it exits after an
+/// eviction if sbd is in its group, and refuses to stop if `dlm_controld` is.
+fn is_reserved(group: &[u8]) -> bool {
+    let prefixes: [&[u8]; 3] = [b"sbd:", b"dlm:", b"pve_"];
+    prefixes.iter().any(|prefix| group.starts_with(prefix))
 }

@@ -33,8 +33,6 @@ pub(super) struct Feed {
     undecided: Vec<GroupEvent>,
     /// The memory that both take, in bytes.
     bytes: usize,
-    /// Above this, the process is disconnected.
-    bytes_max: usize,
     /// What the last quorum event has said.
     was_told_quorate: bool,
     /// Where the last event was sent.
@@ -70,7 +68,7 @@ enum Channel {
 
 impl Feed {
     /// Its first event is "not quorate", which replaces what pmxcfs was told as an ordinary client.
-    pub(super) fn new(pid: u32, member: ClientId, bytes_max: usize) -> Self {
+    pub(super) fn new(pid: u32, member: ClientId) -> Self {
         Self {
             pid,
             member,
@@ -78,7 +76,6 @@ impl Feed {
             ready: VecDeque::new(),
             undecided: Vec::new(),
             bytes: 0,
-            bytes_max,
             was_told_quorate: false,
             channel: Channel::Quorum,
             sent: 1,
@@ -112,7 +109,7 @@ impl Feed {
     pub(super) fn set_connections(&mut self, connections: Vec<ClientId>) {
         // The group's connection is closed, so its queued events and counters are void.
         if !connections.contains(&self.member) {
-            *self = Self::new(self.pid, self.member, self.bytes_max);
+            *self = Self::new(self.pid, self.member);
         }
         self.connections = connections;
     }
@@ -206,7 +203,7 @@ impl Feed {
                 out.notify(self.member, event);
             }
         };
-        if self.bytes > self.bytes_max {
+        if self.bytes > BYTES_MAX {
             out.push(Action::Evict(self.member, DisconnectCause::TooFarBehind));
         }
         self.watch_reader(now, is_blocked, quorum, out);
@@ -279,9 +276,7 @@ const KIND_UPDATE: u16 = 3;
 
 /// What the IPC server queues for pmxcfs before it disconnects it. A whole database must fit: if
 /// quorum changes while pmxcfs sends one, its own messages wait here until it is done.
-pub(super) const BYTES_MAX: usize = 256 << 20;
-/// Any user of the cluster can join the group, with many processes.
-pub(super) const UNPRIVILEGED_BYTES_MAX: usize = 64 << 20;
+const BYTES_MAX: usize = 256 << 20;
 
 /// The shortest and the longest time between two questions.
 const QUERY_FAST: Duration = Duration::from_millis(2);
@@ -296,7 +291,7 @@ mod tests {
     #[test]
     fn a_full_database_can_wait_behind_a_change_of_quorum() {
         let (mut quorum, mut out) = (Quorum::new(true), Outbox::default());
-        let mut feed = Feed::new(1, ClientId(1), BYTES_MAX);
+        let mut feed = Feed::new(1, ClientId(1));
         let file = Event::Cpg(cpg::Event::Deliver {
             group: cpg::GroupName::new(crate::pmxcfs::GROUP).expect("short"),
             nodeid: 1,

@@ -1,4 +1,7 @@
 //! Clients of a whole node: requests of all services in any order, valid or invalid.
+//!
+//! Each input runs twice: as root, and as a user who may only `use` the cluster. That user must not
+//! be able to end the daemon, or to keep root from ending it.
 
 use std::collections::BTreeMap;
 
@@ -35,8 +38,29 @@ const SERVICES: [Service; 8] = [
 /// event.
 const EFFECTS_MAX: usize = 1000;
 
+/// The group root may use the cluster without a `uidgid` section.
+const USER: ClientProcess = ClientProcess {
+    pid: 4711,
+    uid: 1000,
+    gid: 0,
+};
+
+/// The groups by which the daemon recognises programs. The fuzzer would hardly find them.
+const GROUPS: [&[u8]; 7] = [
+    b"sbd:cluster\0",
+    b"crmd\0",
+    b"stonith-ng\0",
+    b"dlm:controld\0",
+    b"dlm:ls:x\0",
+    b"pve_dcdb_v1\0",
+    b"pve_kvstore_v1\0",
+];
+
 struct Node {
     executive: Executive,
+    /// The process of all clients.
+    process: ClientProcess,
+    is_leaving: bool,
     now: Instant,
     /// The service and the number of each connected client.
     clients: [Option<(Service, ClientId)>; CLIENTS as usize],
@@ -50,6 +74,23 @@ struct Node {
 
 /// Runs a cluster of one node, which has a ring at once.
 pub fn run(bytes: &[u8]) {
+    play(bytes, ClientProcess::ROOT);
+
+    let mut node = play(bytes, USER);
+    assert!(!node.is_leaving, "a user has ended the daemon");
+    let state = node.executive.inspect().state(node.now);
+    assert_eq!(state.fencing, Default::default());
+    assert_eq!(state.pmxcfs_waits_for, [0; 0]);
+    node.process = ClientProcess::ROOT;
+    node.disconnect(0);
+    let client = node.connect(0, Service::Cfg);
+    node.owed.insert(client, 1);
+    let stop = Request::Cfg(cfg::Request::TryShutdown { flags: 0 });
+    node.handle(NodeInput::Request(client, stop));
+    assert!(node.is_leaving, "root's shutdown was refused");
+}
+
+fn play(bytes: &[u8], process: ClientProcess) -> Node {
     let settings = crate::hostile_member::settings(1, 1);
     let memory = memory::live();
     let boot = Boot {
@@ -62,6 +103,8 @@ pub fn run(bytes: &[u8]) {
     let executive = Executive::new(settings, boot, now);
     let mut node = Node {
         executive,
+        process,
+        is_leaving: false,
         now,
         clients: [None; CLIENTS as usize],
         owed: BTreeMap::new(),
@@ -73,6 +116,7 @@ pub fn run(bytes: &[u8]) {
     while !input.is_empty() {
         node.step(&mut input);
     }
+    node
 }
 
 impl Node {
@@ -80,31 +124,37 @@ impl Node {
         let what = input.u8();
         let place = usize::from(what >> 6);
         match (what % 8, self.clients[place]) {
-            (0, Some((_, client))) => {
-                self.clients[place] = None;
-                self.executive
-                    .handle(self.now, NodeInput::Client(client, ClientChange::Gone));
-                self.drain();
-            }
+            (0, Some(_)) => self.disconnect(place),
             (7, _) => {
                 if let Some((at, _)) = self.executive.poll_timeout() {
                     self.now = self.now.max(at);
-                    self.executive.handle(self.now, NodeInput::Timeout);
-                    self.drain();
+                    self.handle(NodeInput::Timeout);
                 }
             }
             (_, None) => {
-                let service = SERVICES[usize::from(what >> 3 & 7)];
-                let client = ClientId(self.next);
-                self.next += 1;
-                self.clients[place] = Some((service, client));
-                self.executive.handle(
-                    self.now,
-                    NodeInput::Client(client, ClientChange::Joined(service, ClientProcess::ROOT)),
-                );
-                self.drain();
+                self.connect(place, SERVICES[usize::from(what >> 3 & 7)]);
             }
             (_, Some((service, client))) => self.request(place, service, client, input),
+        }
+    }
+
+    fn handle(&mut self, input: NodeInput<'_, '_>) {
+        self.executive.handle(self.now, input);
+        self.drain();
+    }
+
+    fn connect(&mut self, place: usize, service: Service) -> ClientId {
+        let client = ClientId(self.next);
+        self.next += 1;
+        self.clients[place] = Some((service, client));
+        let joined = ClientChange::Joined(service, self.process);
+        self.handle(NodeInput::Client(client, joined));
+        client
+    }
+
+    fn disconnect(&mut self, place: usize) {
+        if let Some((_, client)) = self.clients[place].take() {
+            self.handle(NodeInput::Client(client, ClientChange::Gone));
         }
     }
 
@@ -123,7 +173,12 @@ impl Node {
             bytes[32..36].copy_from_slice(&len.to_ne_bytes());
         }
         match Incoming::decode(service, sized(&bytes, 16, true)) {
-            Ok(Incoming::Request(request)) => {
+            Ok(Incoming::Request(mut request)) => {
+                if let Request::Cpg(cpg::Request::Join { group, .. }) = &mut request
+                    && let Some(name) = GROUPS.get(usize::from(!id / 16))
+                {
+                    *group = cpg::GroupName::new(name);
+                }
                 let silent = matches!(
                     request,
                     Request::Cpg(ipc::message::cpg::Request::Multicast { .. })
@@ -146,9 +201,7 @@ impl Node {
                 );
                 let before = self.owed.get(&client).copied().unwrap_or(0);
                 self.owed.insert(client, before + usize::from(!silent));
-                self.executive
-                    .handle(self.now, NodeInput::Request(client, request));
-                self.drain();
+                self.handle(NodeInput::Request(client, request));
                 let after = self.owed.get(&client).copied().unwrap_or(0);
                 let connected = self.clients[place].is_some();
                 assert!(
@@ -158,12 +211,7 @@ impl Node {
             }
             // The IPC server handles these requests itself.
             Ok(Incoming::ZeroCopy(_)) => {}
-            Err(_) => {
-                self.clients[place] = None;
-                self.executive
-                    .handle(self.now, NodeInput::Client(client, ClientChange::Gone));
-                self.drain();
-            }
+            Err(_) => self.disconnect(place),
         }
     }
 
@@ -193,6 +241,7 @@ impl Node {
                         place.take_if(|(_, connected)| *connected == client);
                     }
                 }
+                Effect::Leaving | Effect::Evicted => self.is_leaving = true,
                 _ => {}
             }
         }

@@ -149,6 +149,29 @@ fn every_request_of_every_service_needs_its_right() {
 }
 
 #[test]
+fn the_groups_that_make_the_daemon_act_need_the_right_to_manage() {
+    for (name, needs) in [
+        ("sbd:cluster\0", Right::Manage),
+        ("dlm:controld\0", Right::Manage),
+        ("dlm:ls:home", Right::Manage),
+        ("pve_dcdb_v1\0", Right::Manage),
+        ("pve_kvstore_v1\0", Right::Manage),
+        ("crmd\0", Right::Use),
+        ("pvesh", Right::Use),
+    ] {
+        let request = Request::Cpg(cpg::Request::Join {
+            group: cpg::GroupName::new(name.as_bytes()),
+            pid: 10,
+            flags: 0,
+        });
+        for (right, uid) in USERS {
+            let refused = is_refused(Service::Cpg, &request, uid, 1000);
+            assert_eq!(refused, right < needs, "{name:?} with {right:?}");
+        }
+    }
+}
+
+#[test]
 fn every_command_needs_its_right() {
     for (command, needs) in [
         (Command::Reload, Right::Manage),

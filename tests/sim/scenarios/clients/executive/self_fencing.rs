@@ -331,6 +331,25 @@ fn a_respawned_controller_joins_again_and_ends_no_daemon() {
     assert_eq!(group_sizes(&mut net, 3).last(), Some(&3));
 }
 
+/// Only root's sbd runs on node 3. But a controller that outlives its main process does count.
+#[test]
+fn a_user_who_poses_as_the_controller_ends_no_daemon() {
+    for (has_outlived_pacemaker, expected) in [(false, &[][..]), (true, &[3])] {
+        let mut net = cluster(3);
+        let stop_pacemaker = |node: &mut Executive, now| {
+            node.handle(now, NodeInput::Client(PACEMAKER, ClientChange::Gone));
+        };
+        if !has_outlived_pacemaker {
+            net.with(3, stop_pacemaker);
+        }
+        join_group(&mut net, 3, CONTROLLER_CPG.0, b"crmd\0");
+        net.run_for(SETTLED);
+        net.with(3, stop_pacemaker);
+        cut(&mut net, &[3], 9_000);
+        assert_eq!(evicted(&net), expected);
+    }
+}
+
 #[test]
 fn an_orderly_stop_delays_nothing() {
     let mut net = cluster(3);
