@@ -37,7 +37,7 @@ impl Sbd {
         // Of systemd's files in /run, the confined daemon sees this one.
         let has_systemd = Path::new("/run/systemd/notify").exists();
         let is_enabled = ENABLED.iter().any(|link| Path::new(link).is_symlink());
-        if !(has_systemd && (is_enabled || Path::new(PID_FILE).exists())) {
+        if !(has_systemd && (is_enabled || Self::is_running())) {
             return None;
         }
         let text = match FILES.iter().map(Path::new).find(|path| path.exists()) {
@@ -49,6 +49,11 @@ impl Sbd {
             is_diskless: true,
         };
         Some(text.map_or(unknown, |text| Self::parse(&text)))
+    }
+
+    /// Whether sbd runs now. Always false in the confined daemon.
+    pub fn is_running() -> bool {
+        Path::new(PID_FILE).exists()
     }
 
     fn parse(text: &str) -> Self {

@@ -23,6 +23,8 @@ pub struct Facts {
     pub is_other_daemon_selected: bool,
     /// sbd watches this node.
     pub has_sbd: bool,
+    /// It runs now, and has no disk.
+    pub runs_diskless_sbd: bool,
     /// sbd is in use, and Pacemaker's `fence-reaction` is not `panic`.
     pub lacks_fence_reaction: bool,
     /// The original corosync runs here. `members` then has what it tells its clients.

@@ -1,6 +1,6 @@
 //! Finds disagreements between pacemaker and the ring, and anything that blocks failover.
 
-use api::{NodeState, QuorumOption, Remedy};
+use api::{FencingMode, NodeState, QuorumOption, Remedy};
 
 use super::found::Found;
 use crate::{
@@ -24,10 +24,19 @@ pub(super) fn check(facts: &Facts, found: &mut Found) {
             .add(Warning, Cause::SbdSettings, [], text)
             .propose(Remedy::PanicWhenFenced);
     }
+    let local = &facts.members.local;
+    let is_unknown = matches!(local.fencing, FencingMode::None | FencingMode::Pacemaker);
+    if facts.runs_diskless_sbd && is_unknown && facts.original.is_none() {
+        let text = "diskless sbd runs, but the daemon has not recognised it: if this node returns \
+                    after an eviction, its resources can run on two nodes";
+        found.add(Warning, Cause::SbdSettings, [], text).check(
+            "`corosync-cpgtool` must list this node in the group sbd:cluster, and sbd must have had \
+             no disk when the daemon started",
+        );
+    }
     let Some(pacemaker) = &facts.pacemaker else {
         return;
     };
-    let local = &facts.members.local;
     for (&node, state) in &pacemaker.nodes {
         // Without fencing, pacemaker recovers the resources of an unclean node at once.
         if state.is_unclean && pacemaker.fences {

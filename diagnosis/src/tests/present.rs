@@ -657,3 +657,20 @@ fn a_daemon_that_has_failed_is_not_started_before_its_fencing() {
         assert!(!remedies(&facts).contains("systemctl start"));
     }
 }
+
+#[test]
+fn a_diskless_sbd_that_the_daemon_has_not_recognised_is_a_warning() {
+    for (mode, is_warning) in [
+        (api::FencingMode::None, true),
+        (api::FencingMode::Pacemaker, true),
+        (api::FencingMode::DisklessSbd, false),
+        (api::FencingMode::PacemakerWithDisklessSbd, false),
+    ] {
+        let mut cluster = Cluster::new(3);
+        cluster.on(1).fencing = mode;
+        let mut facts = cluster.facts(1);
+        facts.runs_diskless_sbd = true;
+        let expected = is_warning.then_some((Cause::SbdSettings, Warning, vec![]));
+        assert_eq!(brief(&facts), Vec::from_iter(expected), "{mode:?}");
+    }
+}

@@ -8,6 +8,7 @@ pub(super) mod pacemaker;
 
 use std::{ffi::OsStr, fs, io, path::Path, time::UNIX_EPOCH};
 
+use config::sbd::Sbd;
 use corosync_client::admin::{ClientError, Event, Members, NodeState, Remedy};
 use diagnosis::{Facts, Hazard, NoDaemon, Original};
 use jiff::Timestamp;
@@ -35,7 +36,7 @@ const EVENTS_MS: u64 = 7 * 24 * 3_600 * 1_000;
 
 pub(super) fn gather(daemon: &Daemon, scope: Scope<'_>) -> Result<Facts, Failure> {
     let mut facts = of_cluster(daemon, scope)?;
-    facts.has_sbd = daemon.is_the_systems() && config::sbd::Sbd::of_this_machine().is_some();
+    facts.has_sbd = daemon.is_the_systems() && Sbd::of_this_machine().is_some();
     if proxmox::uses(daemon) {
         facts.proxmox = Some(match scope {
             Scope::Everything => proxmox::facts(daemon),
@@ -142,6 +143,7 @@ fn of_original(daemon: &Daemon) -> Result<Facts, Failure> {
 fn add_machine(daemon: &Daemon, facts: &mut Facts) {
     let local = &facts.members.local;
     facts.sbd_hazards = [watchdog::hazards(daemon), objections_of_sbd(daemon, facts)].concat();
+    facts.runs_diskless_sbd = watchdog::diskless_sbd(daemon).is_some() && Sbd::is_running();
     facts.lacks_fence_reaction = watchdog::lacks_fence_reaction(daemon);
     if daemon.is_the_systems() {
         // Both are empty without the package or without systemd.
