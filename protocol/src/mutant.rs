@@ -331,6 +331,8 @@ mutants! {
     OwnSafeMessageFirst,
     /// A hung pmxcfs is never disconnected.
     HungPmxcfsStays,
+    /// A slow pmxcfs stays for as long as it reads writes from before the change of its group.
+    OldWritesAreProgress,
     /// A hung pmxcfs is disconnected although the members that read have no quorum.
     NeededPmxcfsDisconnected,
 

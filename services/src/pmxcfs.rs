@@ -12,7 +12,7 @@
 //! | It reads each write with the quorum that the write had: see [`feed`]. | One member acknowledges a write that the others discard. |
 //! | It gets no write that only a minority has. | The database with the most writes wins a merge, so that minority undoes the first writes of the majority. |
 //! | It may send its whole database before it reads again. | A node cannot join a cluster with a large database, and no node can write while it tries. |
-//! | It is disconnected if it hangs, and the others have quorum without it. | All nodes wait for it, until their watchdogs reset them. |
+//! | It is disconnected if it hangs or is far behind, and the others have quorum without it. | All nodes wait for it, until their watchdogs reset them. |
 //!
 //! Invariant: any two groups that can write have a member in common, as far as any two partitions
 //! with quorum have a Proxmox host in common.

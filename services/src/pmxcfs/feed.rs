@@ -43,8 +43,11 @@ pub(super) struct Feed {
     /// The members that have sent nothing since the group last changed. Each answers a change with
     /// its state, so the synchronisation lasts at least as long as there is one.
     silent: Vec<u32>,
-    /// For how long it has neither read nor sent an update, while it had events and the ring was
-    /// delivering. `None` if it has read the last change and all answers.
+    /// The number of the last change of the group among the sent events. `u64::MAX` while that
+    /// change still waits here.
+    last_change: u64,
+    /// For how long it has made no progress with that change, while it had events and the ring was
+    /// delivering. `None` if it has read the change and all answers.
     change_unread_for: Option<Duration>,
     /// When to ask next how far it has read, and the time between the last question and that one.
     query_at: Option<Instant>,
@@ -81,6 +84,7 @@ impl Feed {
             sent: 1,
             read: 0,
             silent: Vec::new(),
+            last_change: 0,
             change_unread_for: None,
             query_at: None,
             query_interval: Duration::ZERO,
@@ -96,8 +100,7 @@ impl Feed {
         self.was_told_quorate
     }
 
-    /// For how long pmxcfs has read nothing, although a change of its group, or an answer to that,
-    /// waits for it.
+    /// For how long a change of its group has been unread, or pmxcfs has read nothing of the answers.
     pub(super) fn hung_for(&self) -> Duration {
         self.change_unread_for.unwrap_or_default()
     }
@@ -132,6 +135,7 @@ impl Feed {
         match event {
             cpg::Event::ConfigurationChange { members, .. } => {
                 self.change_unread_for.get_or_insert_default();
+                self.last_change = u64::MAX;
                 self.silent.clear();
                 if members.len() > 1 {
                     self.silent.extend(members.iter().map(|it| it.nodeid));
@@ -200,6 +204,9 @@ impl Feed {
                 self.was_told_quorate = needed;
             } else if let Some(GroupEvent { event, .. }) = self.ready.pop_front() {
                 self.bytes -= bytes_of(&event);
+                if matches!(event, Event::Cpg(cpg::Event::ConfigurationChange { .. })) {
+                    self.last_change = self.sent;
+                }
                 out.notify(self.member, event);
             }
         };
@@ -251,8 +258,13 @@ impl Feed {
         if has_read_all && self.bytes == 0 && self.silent.is_empty() {
             self.change_unread_for = None;
         } else if let Some(time) = &mut self.change_unread_for {
-            // It is not hung if it waits for other members, or is only slow.
-            if has_read_all || self.read > before {
+            if mutant!(OldWritesAreProgress) {
+                self.last_change = 0;
+            }
+            // It is not hung if it waits for other members, or works through a large transfer.
+            // Writes from before the change are no progress: the others wait for its answer, however
+            // many of those a slow disk still has to store.
+            if has_read_all || (self.read > before && self.read >= self.last_change) {
                 *time = Duration::ZERO;
             } else if can_read {
                 // A stall does not count: pmxcfs may be repeating a send that flow control refuses.

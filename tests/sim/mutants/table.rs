@@ -29,6 +29,7 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::MinorityStoresWrites => scenario!(a_minority_returns_to_an_idle_majority),
         M::OwnSafeMessageFirst => scenario!(a_safe_message_reaches_its_sender_last),
         M::HungPmxcfsStays => scenario!(a_disk_hangs_and_another_node_restarts),
+        M::OldWritesAreProgress => scenario!(a_disk_is_slow_and_another_node_restarts),
         M::NeededPmxcfsDisconnected => scenario!(the_only_witness_hangs),
         M::LastMessagesAtOnce => scenario!(a_ring_ends_before_the_lease),
         M::EvictedMergesAtOnce => scenario!(an_evicted_sender_resumes),

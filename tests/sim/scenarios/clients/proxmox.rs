@@ -124,6 +124,19 @@ fn a_hung_pmxcfs_blocks_the_others_only_until_it_is_disconnected() {
 }
 
 #[test]
+fn a_slow_pmxcfs_blocks_the_others_no_longer_than_a_hung_one() {
+    plans::a_disk_is_slow_and_another_node_restarts();
+}
+
+/// Only node 3 has been sent the last writes of node 1, and it has stored few of them.
+#[test]
+fn a_slow_pmxcfs_that_is_needed_for_quorum_keeps_its_writes() {
+    let mut round = plans::steady(plans::THREE, "restart:2:40:0 power:1:60:30");
+    round.slow_databases = vec![2];
+    plans::gaps(&round);
+}
+
+#[test]
 fn a_hung_pmxcfs_that_is_needed_for_quorum_keeps_its_writes() {
     plans::the_only_witness_hangs();
 }

@@ -40,6 +40,8 @@ pub struct Round {
     /// The indices of the nodes whose state directories hang until the last fault ends, while
     /// pmxcfs can still write.
     pub hung_state_dirs: Vec<usize>,
+    /// The indices of the nodes whose pmxcfs needs half a second to store a write, until then.
+    pub slow_databases: Vec<usize>,
 }
 
 /// How the nodes write.
@@ -119,6 +121,7 @@ impl Round {
             event_time_max: Duration::from_micros(*dice.pick(&[50, 500, 5_000])),
             write_pause_max: Duration::from_millis(*dice.pick(&[120, 400, 1_000])),
             load: *dice.pick(&[Load::Steady, Load::Steady, Load::Burst]),
+            slow_databases: Vec::new(),
             hung_state_dirs: (0..nodes)
                 .filter(|node| *node as u64 == 15 - seed / 32 % 16)
                 .collect(),

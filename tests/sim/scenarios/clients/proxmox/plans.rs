@@ -169,6 +169,14 @@ pub(crate) fn a_disk_hangs_and_another_node_restarts() {
     }
 }
 
+/// Node 3 is minutes behind when pmxcfs restarts on node 2. The last fault only keeps it slow.
+pub(crate) fn a_disk_is_slow_and_another_node_restarts() {
+    let mut round = steady(THREE, "kill:2:1:60 cut:2:0.01:120");
+    round.slow_databases = vec![2];
+    let gaps = gaps(&round);
+    assert!(gaps[0] < 22, "gaps: {gaps:?}");
+}
+
 /// Of the next group, only the hung pmxcfs was sent the last writes of node 1.
 pub(crate) fn the_only_witness_hangs() {
     play(THREE, 1, "restart:2:40:0 hang:3:33:3 power:1:45:6");

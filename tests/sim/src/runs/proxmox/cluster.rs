@@ -110,11 +110,16 @@ impl<'a> Cluster<'a> {
         let next_edge = self.edges().filter(|at| *at > now).min();
         let writers = self.writers(node);
         let host = &mut self.hosts[node];
+        let database = host.process.replica.database;
         if host.read_at <= now && host.process.read(&mut self.around) {
             host.read_at = now
                 + self
                     .dice
                     .duration(EVENT_TIME_MIN..self.round.event_time_max);
+            let is_slow = self.round.slow_databases.contains(&node) && next_edge.is_some();
+            if is_slow && host.process.replica.database != database {
+                host.read_at = now + SLOW_WRITE;
+            }
         }
         let ledger = &mut self.around.ledger;
         if host.process.replica.is_quorate_alone() && !ledger.acknowledged.is_empty() {
@@ -259,6 +264,7 @@ impl<'a> Cluster<'a> {
 
 /// For so long before a fault starts or ends, the writers hardly pause.
 const BURST: Duration = Duration::from_millis(30);
+const SLOW_WRITE: Duration = Duration::from_millis(500);
 const EVENT_TIME_MIN: Duration = Duration::from_micros(20);
 
 /// After an outage, corosync-qdevice waits for a retransmission of TCP.
