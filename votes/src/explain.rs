@@ -66,7 +66,7 @@ fn members_where(state: &VoteState, is_so: impl Fn(&VoteReport) -> bool) -> Vec<
 fn corosync_has_quorum(tally: &Tally<'_>, file: &VoterSet) -> bool {
     let members = &tally.members;
     let waits = |member: &VoteReport| member.desired.wait_for_all == WaitForAll::Always;
-    if members.iter().any(waits) && !members.contains_all(file) {
+    if members.iter().all(waits) && !members.contains_all(file) {
         return false;
     }
     let ours = tally.verdict();

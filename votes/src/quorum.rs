@@ -135,9 +135,12 @@ impl Tally<'_> {
         };
         let listed = self.members.files().map(missing).max()?;
         let stored = self.sets.iter().map(missing).max()?;
+        let waits = |member: &VoteReport| member.is_waiting && missing(&member.desired.file) > 0;
         let awaited = match self.sets.iter().find(|set| set.rules().two_node) {
-            // Nodes that were taken out of all files are not awaited.
-            None if listed == 0 => 0,
+            // Each member waits by its own file, and one that has nothing to wait for releases the
+            // others. Otherwise a rollout that removes a dead node would wait for that node until
+            // its last restart. Only `two_node` needs the wait for safety.
+            None if !self.members.iter().all(waits) => 0,
             // With `two_node`, alpha can add gamma and delta while beta is off. If alpha is then
             // reinstalled and meets only beta, the stored pair looks complete, although gamma and
             // delta may have quorum. Only the files still name them.

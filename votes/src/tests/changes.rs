@@ -945,20 +945,6 @@ fn a_node_without_votes_does_not_lack_them() {
 }
 
 #[test]
-fn a_member_that_had_no_quorum_ends_no_wait_for_all() {
-    let mut cluster = Cluster::of(&options(3));
-    assert!(!cluster.ring(&[1]));
-    cluster.start(
-        &[2],
-        &Options {
-            wait_for_all: Some(true),
-            ..options(3)
-        },
-    );
-    assert!(!cluster.ring(&[1, 2]));
-}
-
-#[test]
 fn a_special_reason_is_given_before_a_plain_majority() {
     let mut cluster = Cluster::of(&Options {
         tie_breaker: Some(TieBreaker::Lowest),

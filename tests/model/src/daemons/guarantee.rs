@@ -100,10 +100,9 @@ impl Probe {
     }
 
     fn may_lack_quorum(&self) -> Result<(), &'static str> {
-        let may_wait = self
-            .reports
-            .iter()
-            .any(|it| it.desired.wait_for_all == WaitForAll::Always);
+        let may_wait = self.reports.iter().all(|it| {
+            it.desired.wait_for_all == WaitForAll::Always && !self.has_all(&it.desired.file)
+        });
         let is_plain = |set: &VoterSet| set.adjustment().is_none() && !set.rules().two_node;
         let has_voters = self.stored().next().is_some()
             && self
@@ -119,10 +118,8 @@ impl Probe {
             && self.stored().any(|set| {
                 set.adjustment().is_some() && set.adjusted().expected() > file.expected()
             });
-        let corosync_has_it = !is_raised
-            && self.files().all(|it| it == file)
-            && self.has_majority(file)
-            && (!may_wait || self.has_all(file));
+        let corosync_has_it =
+            !is_raised && self.files().all(|it| it == file) && self.has_majority(file) && !may_wait;
         if corosync_has_it {
             self.names_way_out(file)
         } else {

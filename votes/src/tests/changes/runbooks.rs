@@ -523,3 +523,44 @@ fn a_member_that_was_removed_does_not_wait_for_a_vote() {
     assert!(!cluster.ring(&[1, 3]));
     assert_eq!(explain::without_vote(cluster.state()), [0; 0]);
 }
+
+#[test]
+fn a_rollout_by_restarts_does_not_wait_for_the_dead_node_that_it_removes() {
+    let waiting = |nodes| Options {
+        wait_for_all: Some(true),
+        ..options(nodes)
+    };
+    for (old, new) in [
+        (options(3), pair()),
+        (waiting(3), pair()),
+        (waiting(4), waiting(3)),
+        (waiting(4), options(3)),
+    ] {
+        let mut cluster = Cluster::of(&old);
+        let alive = ids(&new);
+        assert!(cluster.ring(&alive));
+        for &node in &alive {
+            cluster.ring(&Vec::from_iter(
+                alive.iter().copied().filter(|it| *it != node),
+            ));
+            cluster.start(&[node], &new);
+            assert!(cluster.ring(&alive), "{old:?} to {new:?}, node {node}");
+        }
+        assert_eq!(cluster.state().verdict().expected as usize, alive.len());
+    }
+}
+
+#[test]
+fn wait_for_all_waits_while_the_file_of_each_member_asks_for_it() {
+    let waiting = Options {
+        wait_for_all: Some(true),
+        ..options(3)
+    };
+    let mut cluster = Cluster::of(&options(3));
+    cluster.ring(&[2]);
+    cluster.start(&[1], &waiting);
+    assert!(cluster.ring(&[1, 2]));
+    cluster.ring(&[1]);
+    cluster.start(&[2], &waiting);
+    assert!(!cluster.ring(&[1, 2]));
+}
