@@ -326,6 +326,9 @@ events! {
     Reloaded "reloaded" {
         /// The node that requested the reload.
         by: u32,
+        /// The nodes that it has taken out of the node list.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        removed: Vec<u32>,
     },
     /// A reload was refused, and no node applied its configuration file.
     ReloadRefused "reload_refused" {

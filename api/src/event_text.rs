@@ -213,7 +213,7 @@ fn sentence(event: &NodeEvent) -> String {
                 tenths % 10
             )
         }
-        Reloaded { by } => format!("configuration reloaded, requested by node {by}"),
+        Reloaded { by, .. } => format!("configuration reloaded, requested by node {by}"),
         ReloadRefused { nodes, reason, .. } => format!(
             "a reload was refused because of {}: {reason}",
             list_ids(nodes)

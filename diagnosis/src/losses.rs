@@ -101,13 +101,15 @@ pub(crate) fn find<'a>(timeline: &Timeline<'a>) -> Vec<Loss<'a>> {
         else {
             continue;
         };
-        for &peer in why
-            .absent
-            .iter()
-            .filter(|peer| timeline.peer(count.node, **peer).is_some())
-        {
+        let was_listed = |peer: &&u32| {
+            timeline.peer(count.node, **peer).is_some()
+                || run.rows.iter().any(|row| row.removes(**peer))
+        };
+        for &peer in why.absent.iter().filter(was_listed) {
             let is_change = |row: &&Row<'_>| {
-                row.is(EventKind::PeerUp, peer) || row.is(EventKind::PeerDown, peer)
+                row.is(EventKind::PeerUp, peer)
+                    || row.is(EventKind::PeerDown, peer)
+                    || row.removes(peer)
             };
             let end = run
                 .rows

@@ -232,9 +232,7 @@ fn witnessed_exits<'a>(timeline: &Timeline<'a>, losses: &[Loss<'a>]) -> Vec<Symp
                 Some(refusal) => Symptom::at(Cause::Exited, refusal).on_path(node, node),
                 None => Symptom::at(Cause::Stopped, row).on_path(node, node),
             };
-            // A node that was removed from the configuration is not missed.
-            let is_missed = |node: &&u32| !timeline.has_left_for_good(row, **node);
-            exits.extend(left.iter().filter(is_missed).map(stop));
+            exits.extend(left.iter().map(stop));
         }
     }
     let mut add = |evidence, cause| {
@@ -273,7 +271,7 @@ fn is_new_exit(timeline: &Timeline<'_>, exit: &Symptom<'_>, known: &[Symptom<'_>
     !is_known && !has_run
 }
 
-/// When packets of a node have arrived again after its exit.
+/// When packets of a node have arrived again after its exit, or else when it was removed.
 fn next_sign_of_life(timeline: &Timeline<'_>, node: u32, exit: Time) -> End {
     let sign = |row: Row<'_>| {
         let earliest = match row.what {
@@ -285,6 +283,7 @@ fn next_sign_of_life(timeline: &Timeline<'_>, node: u32, exit: Time) -> End {
             }
             // Packets of a new run may be rejected before the end of the old one is recorded.
             NodeEvent::Rejected { peer, .. } if peer == node => exit - SLACK,
+            _ if row.removes(node) => exit,
             _ => return None,
         };
         (row.began() >= earliest).then(|| row.began().max(exit))
@@ -299,7 +298,13 @@ fn next_sign_of_life(timeline: &Timeline<'_>, node: u32, exit: Time) -> End {
         None if timeline.states().any(hears_it) => End::At(timeline.now),
         // A daemon that has ended cannot have seen a later return.
         None if timeline.facts.no_daemon.is_some() => End::At(timeline.now),
-        None => End::Open,
+        None if timeline.is_listed(timeline.local.node, node) => End::Open,
+        // It was removed before its exit, or by a restart with a new file.
+        None => {
+            let starts = timeline.rows().filter(|row| row.kind() == Kind::Started);
+            let next = starts.map(|row| row.at).filter(|at| *at > exit).min();
+            End::At(next.unwrap_or(exit))
+        }
     }
 }
 

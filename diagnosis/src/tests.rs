@@ -206,6 +206,16 @@ impl Cluster {
         self.add(node, at, started).ring = None;
     }
 
+    /// The other nodes reload a file without this one.
+    fn remove(&mut self, at: f64, removed: u32) {
+        self.0.retain(|state| state.node != removed);
+        for node in Vec::from_iter(self.0.iter().map(|state| state.node)) {
+            self.on(node).nodes.remove(&removed);
+            let removed = vec![removed];
+            self.add(node, at, NodeEvent::Reloaded { by: 1, removed });
+        }
+    }
+
     fn pause(&mut self, node: u32, at: f64, lasts: f64) {
         let late = Duration::from_secs_f64(lasts);
         self.add(node, at + lasts, NodeEvent::Paused { late });

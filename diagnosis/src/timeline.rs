@@ -126,11 +126,16 @@ impl<'a> Timeline<'a> {
         self.state(node)?.nodes.get(&peer)
     }
 
+    /// Whether `peer` is in the present node list of `node`.
+    pub(crate) fn is_listed(&self, node: u32, peer: u32) -> bool {
+        self.peer(node, peer).is_some_and(|peer| !peer.is_removed)
+    }
+
     /// Whether `peer` was taken out of the node list after this row, without being a member again.
-    pub(crate) fn has_left_for_good(&self, row: Row<'_>, peer: u32) -> bool {
+    fn has_left_for_good(&self, row: Row<'_>, peer: u32) -> bool {
         let has_it = |ring: Row<'_>| ring.at > row.at && ring.what.members().contains(&peer);
         self.facts.no_daemon.is_none()
-            && self.peer(row.node, peer).is_none_or(|peer| peer.is_removed)
+            && !self.is_listed(row.node, peer)
             && !self.rows_of(row.node, EventKind::Ring).any(has_it)
     }
 
@@ -247,11 +252,29 @@ impl<'a> Timeline<'a> {
             }
             spans.append(&mut open);
         }
-        // A node that was removed is not missed. Tools stop or kill it before or after the reload.
+        // A node that is lost after its removal is not missed. Nor is one whose daemon ends just
+        // before it, because tools such as `pvecm delnode` kill that.
         if matches!(kind, EventKind::Ring | EventKind::PeerDown) {
-            spans.retain(|span| !self.has_left_for_good(span.row, span.about));
+            spans.retain(|span| {
+                !((span.end.is_open() || self.follows_a_kill(span))
+                    && self.has_left_for_good(span.row, span.about))
+            });
         }
         spans
+    }
+
+    /// Whether the daemon that a span is about has ended shortly before the span did.
+    fn follows_a_kill(&self, span: &Span<'_>) -> bool {
+        let End::At(end) = span.end else {
+            return false;
+        };
+        self.rows_of(span.row.node, EventKind::PeerDown).any(|row| {
+            matches!(
+                row.peer_loss(),
+                Some(PeerLoss::Crashed | PeerLoss::Unreachable)
+            ) && row.is(EventKind::PeerDown, span.about)
+                && (end - self.settling()..=end).contains(&row.at)
+        })
     }
 
     /// All events in one order.
@@ -330,6 +353,11 @@ impl Row<'_> {
         self.kind() == kind && self.subjects().contains(&about)
     }
 
+    /// Whether it is the reload that has taken this node out of the node list.
+    pub(crate) fn removes(&self, node: u32) -> bool {
+        matches!(&self.what, NodeEvent::Reloaded { removed, .. } if removed.contains(&node))
+    }
+
     /// When the reported fault began. A silence and a pause are recorded only after they have
     /// lasted.
     pub(crate) fn began(&self) -> Time {
@@ -384,7 +412,7 @@ impl Span<'_> {
             _ => None,
         };
         match self.row.kind() {
-            PeerDown => is(PeerUp) || is(PeerDown),
+            PeerDown => is(PeerUp) || is(PeerDown) || later.removes(self.about),
             Rejected => is(PeerUp) || is(Rejected),
             AddressTaken => is(PeerUp),
             LinkDown => is(LinkUp) || is(PeerDown),
@@ -401,7 +429,7 @@ impl Span<'_> {
             NoSocket => later.kind() == LinkUp && is_same_link,
             ArbiterLost => arbiter(later) == arbiter(&self.row),
             // The span of a ring is the absence of a member that it has lost.
-            Ring => later.what.members().contains(&self.about),
+            Ring => later.what.members().contains(&self.about) || later.removes(self.about),
             _ => true,
         }
     }

@@ -173,7 +173,10 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
             omitted: 3,
         },
         NodeEvent::ClockSet { by_ms: -5_000 },
-        NodeEvent::Reloaded { by: node },
+        NodeEvent::Reloaded {
+            by: node,
+            removed: Vec::new(),
+        },
         NodeEvent::ReloadRefused {
             by: node,
             nodes: vec![node],

@@ -559,10 +559,25 @@ fn a_loss_that_outlasts_a_reboot_gets_no_cause() {
 fn a_node_that_was_killed_for_its_removal_is_no_outage() {
     let mut cluster = Cluster::new(3);
     cluster.lose(NOW - 10.0, &[1, 2], &[3], Unreachable);
-    for node in [1, 2] {
-        cluster.on(node).nodes.remove(&3);
-    }
+    cluster.remove(NOW - 9.0, 3);
     assert_eq!((cluster.incidents(), cluster.findings()), (vec![], vec![]));
+}
+
+#[test]
+fn the_removal_of_a_node_ends_its_outage_and_does_not_erase_it() {
+    for (loss, removal) in [(Silent, 11.0), (Silent, 500.0), (PeerLoss::Crashed, 500.0)] {
+        let mut cluster = Cluster::new(3);
+        cluster.lose(10.0, &[1, 2], &[3], loss);
+        let before = cluster.incidents();
+        assert_eq!(before.len(), 1);
+        for node in [1, 2] {
+            cluster.add(node, 10.5, event(Kind::Reloaded, json!({})));
+        }
+        cluster.remove(removal, 3);
+        assert_eq!(cluster.incidents(), before, "{loss:?}");
+        let end_ms = cluster.diagnose().incidents[0].end_ms;
+        assert_eq!(end_ms, (EPOCH_MS + ms(removal)).try_into().ok(), "{loss:?}");
+    }
 }
 
 #[test]

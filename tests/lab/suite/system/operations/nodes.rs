@@ -37,6 +37,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [] a_machine_joins_while_hundreds_of_strangers_keep_connecting,
         [] a_node_moves_and_is_renamed_and_removed_while_the_others_go_on,
         [] a_node_that_was_away_gets_the_newer_configuration_although_it_does_not_know_all_nodes,
+        [] the_outage_of_a_dead_node_stays_in_the_history_after_its_removal,
         [] running_nodes_are_removed_down_to_one_that_has_quorum,
         [] a_removal_says_why_it_cannot_rotate_the_key,
         [] the_key_is_rotated_after_a_removal_whose_votes_are_stored_late,
@@ -406,6 +407,27 @@ fn a_node_moves_and_is_renamed_and_removed_while_the_others_go_on() {
     );
     let (code, said) = ctl(&cluster, 1, &["node", "remove", "gamma"]);
     assert_eq!(code, Some(1), "{said}");
+}
+
+fn the_outage_of_a_dead_node_stays_in_the_history_after_its_removal() {
+    let mut cluster = start(&Spec {
+        flavour: Flavour::Ours,
+        ..Spec::with_quorum()
+    });
+    cluster.network().cut(&[1, 2], &[3]);
+    wait_members(&cluster, &[1, 2]);
+    cluster.node_mut(3).kill();
+    succeed(&cluster, 1, &["node", "remove", "node3"]);
+    let (_, said) = ctl(&cluster, 1, &["history", "--json"]);
+    let history: serde_json::Value = serde_json::from_str(&said).expect("JSON");
+    let mut incidents = history["incidents"].as_array().expect("a list").iter();
+    let outage = incidents.find(|it| it["cause"] == "silent" && it["nodes"][0] == 3);
+    println!(
+        "{}{}",
+        ctl(&cluster, 1, &["history"]).1,
+        ctl(&cluster, 1, &["doctor"]).1
+    );
+    assert!(outage.is_some_and(|it| it["end_ms"].is_number()), "{said}");
 }
 
 fn running_nodes_are_removed_down_to_one_that_has_quorum() {
