@@ -165,7 +165,10 @@ fn next_start(
         let is_alone =
             state.nodes.len() == 1 || state.view.members.len() == 1 && !state.view.is_quorate;
         let problem = found.add(Critical, Cause::NotReloadable, node, text);
-        problem.check_there(how_to_repair(timeline));
+        let guide = guide("Change a setting that cannot be reloaded", "operations");
+        problem.check(format!(
+            "a new cluster name or cipher needs all nodes stopped at once; {guide}"
+        ));
         problem.propose((is_alone && !timeline.facts.has_sbd).then_some(Remedy::RestartLoneDaemon));
     } else if !lacks_address && let Some(error) = files.errors.first() {
         let text = format!("its configuration file cannot be used: {error}");

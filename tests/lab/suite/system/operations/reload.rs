@@ -13,6 +13,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [] a_refused_file_with_more_nodes_and_a_long_timeout_costs_no_failover,
         [] one_reload_is_enough_although_the_file_arrives_later,
         [] status_shows_a_file_that_is_not_applied,
+        [] doctor_says_that_a_new_cluster_name_needs_all_nodes_stopped,
         [] what_if_knows_that_restarted_nodes_need_quorum_by_their_file,
         [] doctor_names_the_keys_that_a_node_left_in_the_list_disables,
     ]
@@ -125,6 +126,21 @@ fn status_shows_a_file_that_is_not_applied() {
     site.succeed(1, RELOAD);
     let said = site.succeed(1, STATUS);
     assert!(!said.contains("applied"), "{said}");
+}
+
+/// As after `crm cluster rename`.
+fn doctor_says_that_a_new_cluster_name_needs_all_nodes_stopped() {
+    let mut site = Site::start();
+    for number in ALL {
+        site.edit(number, "cluster_name = \"test\"", "cluster_name = \"shop\"");
+    }
+    site.wait_for(1, "corosyncctl doctor", "needs all nodes stopped");
+    ALL.into_iter().for_each(|number| site.stop(number));
+    for number in ALL {
+        site.cluster.start_node(number);
+    }
+    site.wait_for(1, STATUS, "3 present, 3 expected");
+    site.cluster.wait_quorum(&ALL);
 }
 
 fn what_if_knows_that_restarted_nodes_need_quorum_by_their_file() {
