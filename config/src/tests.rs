@@ -227,6 +227,7 @@ pub(crate) fn executive(config: &Config) -> ExecutiveSettings {
         config_version: config.version(),
         common_values: crate::common_values(&config.executive),
         addresses: config.cluster.local.addresses.clone(),
+        bound: config.cluster.local.bound.clone(),
         accounts: Accounts {
             own_uid: 0,
             pacemaker_gid: config.pacemaker_gid,

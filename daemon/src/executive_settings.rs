@@ -21,6 +21,7 @@ pub(crate) fn of(config: &Config) -> ExecutiveSettings {
         config_version: config.version(),
         common_values: config::common_values(&config.executive),
         addresses: config.cluster.local.addresses.clone(),
+        bound: config.cluster.local.bound.clone(),
         accounts: Accounts {
             own_uid: rustix::process::geteuid().as_raw(),
             pacemaker_gid: config.pacemaker_gid,

@@ -689,7 +689,7 @@ impl Links {
     /// peers must accept a new cluster key first; see [`accept_key`](Self::accept_key).
     ///
     /// The session of a peer ends here if the peer was removed, or all its connected links. A link
-    /// that gets another address stays connected: both nodes must change at about the same time.
+    /// that gets another address counts as a new one, because nothing has passed there yet.
     /// New peers and links get a hello at once. Challenges that were issued before this call do not
     /// prove the sessions of new peers.
     ///
@@ -717,7 +717,12 @@ impl Links {
         {
             self.remove_peer(now, node);
         }
-        self.change_addresses(now, &settings.peers);
+        for peer in &settings.peers {
+            if let Some(index) = self.index(peer.node) {
+                self.peers[index].change_links(&mut self.local, &peer.addresses);
+            }
+        }
+        self.on_peers_changed();
         settings
             .peers
             .iter()
@@ -773,18 +778,6 @@ impl Links {
             .iter_mut()
             .for_each(|peer| peer.announce_keys(&self.local));
         self.schedule();
-    }
-
-    /// Gives these peers other links, as [`reconfigure`](Self::reconfigure) does, and changes
-    /// nothing else. Unknown peers are ignored.
-    pub fn change_addresses(&mut self, now: Instant, peers: &[PeerSettings]) {
-        self.local.now = now;
-        for peer in peers {
-            if let Some(index) = self.index(peer.node) {
-                self.peers[index].change_links(&mut self.local, &peer.addresses);
-            }
-        }
-        self.on_peers_changed();
     }
 
     /// Accepts the cluster key of `settings` in addition to the current one.

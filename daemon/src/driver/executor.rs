@@ -232,12 +232,10 @@ impl<'a> Executor<'a> {
         self.io.log.name_nodes(&config);
         self.io.network.configure(&config);
         self.io.observer.configure(&config);
-        // Until the move, the other nodes use the old addresses.
-        let until = self.node.inspect().next_move().unwrap_or(now);
         self.io
             .network
             .sockets
-            .change(now, config.cluster.local.bound.clone(), until);
+            .change(now, config.cluster.local.bound.clone());
         // Clients that track these keys are notified. The access rules of the IPC server are
         // derived from them too.
         self.node.handle(

@@ -29,8 +29,6 @@ pub(super) struct Sockets {
     lacking: BTreeMap<LinkId, Unbound>,
     /// The next attempt to bind. `None`: no socket is missing.
     open_at: Option<Instant>,
-    /// When to close the sockets that are no longer needed.
-    close_at: Option<Instant>,
 }
 
 /// A link without a socket.
@@ -100,26 +98,20 @@ impl Sockets {
             wanted,
             lacking: BTreeMap::new(),
             open_at: Some(Instant::ZERO),
-            close_at: None,
         }
     }
 
-    /// Binds to these addresses from now on. Sockets that are not among them stay open, and in use,
-    /// until `close_at`.
-    pub(super) fn change(&mut self, now: Instant, wanted: Addresses, close_at: Instant) {
-        let is_new = self.wanted != wanted;
-        if is_new {
+    /// Binds to these addresses from now on.
+    pub(super) fn change(&mut self, now: Instant, wanted: Addresses) {
+        if self.wanted != wanted {
             self.wanted = wanted;
             self.open_at = Some(now);
-        }
-        if is_new || self.close_at.is_some() {
-            self.close_at = Some(close_at);
         }
     }
 
     /// When to call [`Self::open`].
     pub(super) fn due(&self) -> Option<Instant> {
-        self.open_at.into_iter().chain(self.close_at).min()
+        self.open_at
     }
 
     /// Opens the missing sockets where possible, and closes obsolete ones. `prepare` is called for
@@ -130,9 +122,7 @@ impl Sockets {
         endpoint: &mut Endpoint,
         prepare: impl Fn(&mut Socket),
     ) {
-        if self.close_at.take_if(|at| *at <= now).is_some() {
-            endpoint.retain(|open| self.wanted.on(open.link) == Some(open.address));
-        }
+        endpoint.retain(|open| self.wanted.on(open.link) == Some(open.address));
         let mut before = std::mem::take(&mut self.lacking);
         for (link, address) in self.wanted.iter() {
             let to = LinkAddress { link, address };
@@ -224,7 +214,7 @@ impl Sockets {
 
     /// The links that are missing while others work, for the status line.
     pub(super) fn trouble(&self) -> Option<String> {
-        if self.lacking.is_empty() || !self.any_open() || self.close_at.is_some() {
+        if self.lacking.is_empty() || !self.any_open() {
             return None;
         }
         let links = self
@@ -241,10 +231,6 @@ impl Sockets {
     /// others.
     pub(super) fn report(&mut self, now: Instant) -> Vec<NodeEvent> {
         let mut events = Vec::new();
-        if self.close_at.is_some() {
-            // The address may still be in use by a socket of this node.
-            return events;
-        }
         let has_other_links = self.any_open();
         let reminder = if has_other_links {
             REMINDER_MORE
@@ -371,26 +357,19 @@ mod tests {
     }
 
     #[test]
-    fn an_old_address_is_heard_until_all_nodes_have_changed() {
-        let (mut endpoint, second) = (Endpoint::new(), Duration::from_secs(1));
-        let at = |halves: u32| Instant::ZERO + second / 2 * halves;
+    fn a_new_address_replaces_the_socket_of_its_link() {
+        let (mut endpoint, now) = (Endpoint::new(), Instant::ZERO);
         let (old, new) = (addresses(&["127.0.0.1:0"]), addresses(&["127.0.0.2:0"]));
         let mut sockets = Sockets::new(old.clone());
-        sockets.open(at(0), &mut endpoint, |_| {});
-        let mut open = |sockets: &mut Sockets, now| {
-            sockets.open(now, &mut endpoint, |_| {});
-            [&old, &new].map(|addresses| {
-                addresses
-                    .iter()
-                    .any(|(link, address)| endpoint.is_open(LinkAddress { link, address }))
-            })
+        sockets.open(now, &mut endpoint, |_| {});
+        sockets.change(now, new.clone());
+        assert_eq!(sockets.due(), Some(now));
+        sockets.open(now, &mut endpoint, |_| {});
+        let is_open = |addresses: Addresses| {
+            let mut links = addresses.iter();
+            links.any(|(link, address)| endpoint.is_open(LinkAddress { link, address }))
         };
-        sockets.change(at(2), new.clone(), at(4));
-        assert_eq!(open(&mut sockets, at(2)), [true, true]);
-        // Another reload postpones the change.
-        sockets.change(at(3), new.clone(), at(5));
-        assert_eq!(open(&mut sockets, at(4)), [true, true]);
-        assert_eq!(open(&mut sockets, at(5)), [false, true]);
+        assert_eq!([old, new].map(is_open), [false, true]);
         assert_eq!(sockets.due(), None);
     }
 }

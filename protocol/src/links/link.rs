@@ -1,7 +1,7 @@
 //! The link to one peer over one network. It sends the probes, and hands what arrives to the types
 //! that judge it.
 
-use std::{net::SocketAddr, time::Duration};
+use std::time::Duration;
 
 use super::{
     DownCause, LinkAddress, LinkEvent, LinkId, Quality,
@@ -167,21 +167,6 @@ impl Link {
             self.traffic.downs = self.traffic.downs.saturating_add(1);
             self.since = local.now;
             self.report(local);
-        }
-    }
-
-    /// Gives the link another address. A connected link stays connected, because the session still
-    /// authenticates the peer. If the peer does not answer there, the link goes down like any
-    /// other.
-    pub(super) fn move_to(&mut self, local: &mut Endpoint, address: SocketAddr) {
-        self.to.address = address;
-        if self.is_connected() {
-            self.path.restart(local.now, address, local.netmtu);
-            self.prober.plan(local.now);
-            self.prober.watch(local.now);
-            self.report(local);
-        } else {
-            *self = Self::new(local.now, self.node, self.to);
         }
     }
 

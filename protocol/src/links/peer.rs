@@ -812,15 +812,13 @@ impl Peer {
 
     /// Gives the peer these links. Those with the same number and address stay as they are.
     pub(super) fn change_links(&mut self, local: &mut Endpoint, addresses: &Addresses) {
+        let is_kept = |link: &Link| addresses.on(link.id()) == Some(link.to.address);
         for link_index in 0..self.links.len() {
-            let link = &mut self.links[link_index];
-            match addresses.on(link.id()) {
-                None => self.disconnect(local, link_index, DownCause::Reconfigured),
-                Some(address) if address != link.to.address => link.move_to(local, address),
-                Some(_) => {}
+            if !is_kept(&self.links[link_index]) {
+                self.disconnect(local, link_index, DownCause::Reconfigured);
             }
         }
-        self.links.retain(|link| addresses.on(link.id()).is_some());
+        self.links.retain(is_kept);
         for (link, address) in addresses.iter() {
             if let Err(position) = self.links.binary_search_by_key(&link, Link::id) {
                 self.links.insert(

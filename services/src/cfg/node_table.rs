@@ -64,8 +64,7 @@ impl NodeTable {
         self.node
     }
 
-    /// Replaces the list of nodes. A link keeps its state, even if it gets another address: it
-    /// stays connected.
+    /// Replaces the list of nodes. A link keeps its state until the links report another one.
     pub(super) fn reconfigure(&mut self, addresses: &Addresses, links: &LinkSettings) {
         let before = std::mem::replace(self, Self::new(addresses, links));
         for (node, peer) in before.peers {

@@ -194,7 +194,7 @@ fn a_list_of_nodes_that_changes_keeps_what_is_known_of_those_that_stay() {
     for peer in [1, 3, 10] {
         cfg.handle_link(node(peer), LinkId::default(), Some(504));
     }
-    // Node 3 has a new address and stays connected, node 10 is removed, node 4 is new.
+    // Node 3 has a new address, node 10 is removed, node 4 is new.
     let now = links(2, &[(1, "10.0.0.1"), (3, "10.0.0.33"), (4, "10.0.0.4")]);
     cfg.nodes.reconfigure(&own(), &now);
     let Reply::RingStatusGet(interfaces) = answer(&mut cfg, Request::RingStatusGet) else {

@@ -77,6 +77,7 @@ fn settings(node_number: u32, nodes: u32, token_ms: u64) -> ExecutiveSettings {
         quorum: None,
         arbiters: Default::default(),
         addresses: address.into(),
+        bound: address.into(),
         accounts: Accounts::default(),
     }
 }
@@ -180,7 +181,7 @@ impl Cluster {
     fn find(&mut self, number: u32, check: u64, checked: Checked) {
         let dependents = self.dependents(number);
         self.with(number, |changes, out| {
-            changes.handle_checked(CheckId(check), checked, None, &dependents, out);
+            changes.handle_checked(CheckId(check), checked, None, None, &dependents, out);
         });
     }
 

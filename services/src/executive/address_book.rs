@@ -1,27 +1,18 @@
 //! The addresses of all nodes, and address changes at run time.
 //!
-//! A node applies a reload when it has the last check result, and the others do so up to one
-//! rotation of the token later. They must receive the token until then. If two nodes keep a
-//! connected link with its addresses, they do. If this node has no such link to a peer, all its
-//! links keep their old addresses for one more token timeout. The peer reaches the same result, so
-//! both change at about the same time, and their session survives.
-//!
-//! ```text
-//!   last result        all nodes have it              addresses change
-//!        |------ one rotation ------|                        |
-//!        |------------------- token timeout -----------------|
-//! ```
+//! Nobody knows whether a new address passes packets before it is used. So a reload may change a
+//! link only while another one keeps the peer connected: see [`AddressBook::objection`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
     Instant, NodeId,
-    links::{Addresses, DatagramError, LinkAddress, LinkId, LinkSettings, Links, PeerSettings},
+    links::{Addresses, DatagramError, LinkAddress, LinkId, Links, PeerSettings},
 };
 
 use crate::node::settings::ExecutiveSettings;
 
-/// The configured addresses. The links use them, except while a change is scheduled.
+/// The configured addresses.
 #[derive(Debug)]
 pub(super) struct AddressBook {
     node: NodeId,
@@ -29,23 +20,17 @@ pub(super) struct AddressBook {
     addresses: BTreeMap<NodeId, Addresses>,
     /// The voters and members. They stay peers even if the configuration lacks them.
     needed: BTreeMap<NodeId, Addresses>,
-    next_move: Option<Move>,
-}
-
-/// A scheduled change of addresses.
-#[derive(Debug)]
-struct Move {
-    at: Instant,
-    peers: Vec<PeerSettings>,
+    /// Where this node's sockets are bound.
+    bound: Addresses,
 }
 
 impl AddressBook {
-    pub(super) fn new(node: NodeId, addresses: BTreeMap<NodeId, Addresses>) -> Self {
+    pub(super) fn new(settings: &ExecutiveSettings) -> Self {
         Self {
-            node,
-            addresses,
+            node: settings.links.node,
+            addresses: settings.addresses_by_node(),
             needed: BTreeMap::new(),
-            next_move: None,
+            bound: settings.bound.clone(),
         }
     }
 
@@ -70,11 +55,6 @@ impl AddressBook {
         named
             .filter(|node| listed(node).is_some_and(|at| at.ip() == source.address.ip()))
             .or_else(|| self.node_at(source))
-    }
-
-    /// When the scheduled change is due.
-    pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        self.next_move.as_ref().map(|next| next.at)
     }
 
     /// These nodes are voters or members from now on.
@@ -133,80 +113,50 @@ impl AddressBook {
         })
     }
 
-    /// Applies new settings to the links. New addresses are applied later if they would disconnect
-    /// a peer.
+    /// Why `next` must not be applied: a connected peer would keep none of its connected links. A
+    /// link is kept if the addresses and ports of both its ends stay. A peer that `next` removes
+    /// needs none.
+    pub(super) fn objection(&self, next: &ExecutiveSettings, links: &Links) -> Option<String> {
+        let listed = next.nodes();
+        let mut connected = BTreeSet::new();
+        let mut kept = BTreeSet::new();
+        for status in links.links().filter(|status| status.is_connected) {
+            let Some(peer) = listed.get(&status.node) else {
+                continue;
+            };
+            connected.insert(status.node);
+            let link = status.link;
+            if peer.on(link) == Some(status.address) && next.bound.on(link) == self.bound.on(link) {
+                kept.insert(status.node);
+            }
+        }
+        let lost = connected.difference(&kept).next()?;
+        Some(format!(
+            "every working link to node {lost} would be removed, or get another address or port: \
+             add a second link first, or stop the node whose address changes; see \"Change a \
+             node's address\" in /usr/share/doc/corosync-rs/operations.md"
+        ))
+    }
+
+    /// Applies new settings to the links.
     pub(super) fn reconfigure(
         &mut self,
         now: Instant,
         settings: &ExecutiveSettings,
         links: &mut Links,
     ) {
-        let mut usable = settings.usable_links();
         let addresses = settings.addresses_by_node();
-        let later = now + settings.ring_in_use().token_timeout;
-        let at = match &self.next_move {
-            // Often each node requests a reload. The repetitions must not postpone the switch.
-            Some(next) if addresses == self.addresses => Some(next.at),
-            // The addresses have changed again before the scheduled switch, so the wait restarts.
-            Some(_) => Some(later),
-            None if self.stays_linked(&addresses, links) => None,
-            None => Some(later),
-        };
         if self.loses_address(&addresses) {
             // The machine at that address must not read what follows. The links do not notice it
             // by themselves: a removed node stays their peer while it is a voter.
             links.replace_sender_keys(now);
         }
         self.addresses = addresses;
+        self.bound.clone_from(&settings.bound);
+        let mut usable = settings.usable_links();
         usable.peers.extend(self.unlisted());
-        let Some(at) = at else {
-            links.reconfigure(now, &usable);
-            return;
-        };
-        let until_then = with_present_addresses(&usable, links);
-        links.reconfigure(now, &until_then);
-        self.next_move = Some(Move {
-            at,
-            peers: usable.peers,
-        });
+        links.reconfigure(now, &usable);
     }
-
-    /// Whether each connected peer has a connected link on which both nodes keep their address.
-    fn stays_linked(&self, addresses: &BTreeMap<NodeId, Addresses>, links: &Links) -> bool {
-        let stays = |node: NodeId, link: LinkId| {
-            let on =
-                |all: &BTreeMap<NodeId, Addresses>| all.get(&node).and_then(|known| known.on(link));
-            on(&self.addresses) == on(addresses)
-        };
-        let mut connected = BTreeSet::new();
-        let mut kept = BTreeSet::new();
-        for link in links.links().filter(|link| link.is_connected) {
-            connected.insert(link.node);
-            if stays(link.node, link.link) && stays(self.node, link.link) {
-                kept.insert(link.node);
-            }
-        }
-        connected == kept
-    }
-
-    /// Changes the addresses of links if that is due.
-    pub(super) fn handle_timeout(&mut self, now: Instant, links: &mut Links) {
-        if let Some(Move { peers, .. }) = self.next_move.take_if(|next| next.at <= now) {
-            links.change_addresses(now, &peers);
-        }
-    }
-}
-
-/// `settings`, but all existing links keep their current addresses.
-fn with_present_addresses(settings: &LinkSettings, present: &Links) -> LinkSettings {
-    let mut settings = settings.clone();
-    for peer in &mut settings.peers {
-        let links = present.links().filter(|link| link.node == peer.node);
-        // Of two addresses for one link, the last one counts.
-        let present = links.map(|link| (link.link, link.address));
-        peer.addresses = peer.addresses.iter().chain(present).collect();
-    }
-    settings
 }
 
 #[cfg(test)]
@@ -228,7 +178,7 @@ mod tests {
         });
         let now = Instant::ZERO;
         let mut links = Links::new(three.links.clone(), BootId(1), 1, Default::default, now);
-        let mut book = AddressBook::new(three.links.node, three.addresses_by_node());
+        let mut book = AddressBook::new(&three);
         book.set_needed(now, three.addresses_by_node(), &mut links);
         let first = links.sender_key();
         book.reconfigure(now, &three, &mut links);
@@ -244,7 +194,7 @@ mod tests {
         let before = fixtures::settings(1, 3).addresses_by_node();
         let mut after = before.clone();
         let (_, third) = after.pop_last().expect("three nodes");
-        let book = AddressBook::new(fixtures::settings(1, 2).links.node, after.clone());
+        let book = AddressBook::new(&fixtures::settings(1, 2));
         assert!(!book.loses_address(&before));
         after.last_entry().expect("two nodes").insert(third);
         assert!(book.loses_address(&after));

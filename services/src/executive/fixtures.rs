@@ -53,7 +53,7 @@ pub fn settings(node: u32, nodes: u32) -> ExecutiveSettings {
         send_queue_bytes_max: 4 << 20,
         peers: links.peers.len(),
     };
-    let addresses = address(node).into();
+    let addresses = protocol::links::Addresses::from(address(node));
     let accounts = Accounts::default();
     ExecutiveSettings {
         ring,
@@ -63,6 +63,7 @@ pub fn settings(node: u32, nodes: u32) -> ExecutiveSettings {
         config_version: 0,
         common_values: Default::default(),
         arbiters: Default::default(),
+        bound: addresses.clone(),
         addresses,
         accounts,
     }

@@ -59,11 +59,6 @@ impl<'a> Inspector<'a> {
         fencing::allows_crash_notice(self.0.services.fencing_mode())
     }
 
-    /// When the links switch to the addresses of the last reload. `None`: they use them already.
-    pub fn next_move(self) -> Option<Instant> {
-        self.0.addresses.poll_timeout()
-    }
-
     /// The node's links, for their statistics.
     pub fn links(self) -> &'a Links {
         &self.0.links

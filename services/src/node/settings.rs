@@ -36,6 +36,8 @@ pub struct ExecutiveSettings {
     pub config_version: u64,
     /// The addresses at which the other nodes reach this one. `links` has the peers' addresses.
     pub addresses: Addresses,
+    /// Where this node binds its sockets. Behind NAT, that differs from `addresses`.
+    pub bound: Addresses,
     /// Users and groups of this machine that need no `uidgid` section.
     pub accounts: Accounts,
 }

@@ -264,16 +264,21 @@ impl Testbed {
         self.members.remove(&node);
     }
 
-    /// Edits `/etc/pve/corosync.conf` with a script for sed, as Proxmox' manual describes: in a
-    /// copy, with a higher version. Waits until all healthy nodes have applied it.
+    /// [Saves an edit](Self::save_edit), and waits until all healthy nodes have applied it.
     pub fn edit(&mut self, node: NodeNumber, sed_script: &str) {
+        self.save_edit(node, sed_script);
+        self.await_configuration();
+    }
+
+    /// Edits `/etc/pve/corosync.conf` with a script for sed, as Proxmox' manual describes: in a
+    /// copy, with a higher version.
+    pub fn save_edit(&mut self, node: NodeNumber, sed_script: &str) {
         let edit = format!(
             r#"cd /etc/pve && version=$({CONFIG_VERSION}) &&
                sed -e '{sed_script}' -e "s/config_version:.*/config_version: $((version + 1))/" corosync.conf >corosync.conf.new &&
                mv corosync.conf.new corosync.conf"#
         );
         self.run(node, &edit);
-        self.await_configuration();
     }
 
     /// Waits until `/etc/pve/corosync.conf` equals the copy of each healthy node, and its daemon

@@ -62,7 +62,7 @@ pub(crate) enum Node {
         #[command(flatten)]
         force: Force,
     },
-    /// Change a node's addresses. They must already be configured on its interfaces.
+    /// Change a node's addresses. It needs a second working link, or must be stopped.
     Move {
         /// The name of the node, or its nodeid.
         name: String,

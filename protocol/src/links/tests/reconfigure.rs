@@ -79,27 +79,6 @@ fn a_peer_that_moves_is_heard_at_its_new_address_only() {
 }
 
 #[test]
-fn a_peer_that_moves_with_all_others_keeps_its_session() {
-    let mut world = World::together(2);
-    world.run(ms(4_000));
-    let before = world.host(1).mtu_to(2);
-    world.host(2).address = home(22);
-    // The nodes do not change at exactly the same time.
-    world.run(ms(30));
-    let now = world.now;
-    world
-        .host(1)
-        .links
-        .reconfigure(now, &with_peers(1, &[(2, home(22))]));
-    world.run(ms(4_000));
-    assert_eq!(
-        (world.host(1).take_events(), world.host(2).take_events()),
-        (vec![], vec![])
-    );
-    assert_eq!(world.host(1).mtu_to(2), before, "found again");
-}
-
-#[test]
 fn times_change_for_the_sessions_that_there_are() {
     let mut world = World::together(2);
     let now = world.now;

@@ -120,6 +120,7 @@ fn votes_that_cannot_take_effect_refuse_a_change_unless_they_wait_or_are_forced(
                 changes.handle_checked(
                     CheckId(1),
                     good(number),
+                    None,
                     objection,
                     &Dependents::default(),
                     out,

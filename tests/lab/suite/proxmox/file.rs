@@ -14,6 +14,7 @@ use crate::remedies::follow;
 pub(super) fn tests() -> Vec<Test> {
     system_tests![
         [MACHINES] a_change_that_is_refused_or_rejected_leaves_the_settings_as_they_were,
+        [MACHINES] a_cluster_moves_over_a_second_link_and_back_by_restarts,
         [MACHINES] doctor_finds_a_copy_that_has_overtaken_its_original,
         [MACHINES] a_change_does_not_end_forced_quorum,
     ]
@@ -29,6 +30,10 @@ fn a_change_that_is_refused_or_rejected_leaves_the_settings_as_they_were() {
     for (script, reason) in [
         // Only node 2 can know that it lacks this address.
         ("! corosyncctl node move node2 192.0.2.99", "was rejected"),
+        (
+            "! corosyncctl config set totem.mcastport 5415",
+            "add a second link",
+        ),
         (
             "! corosyncctl config set logging.logfile '/var/log/corosync/a b'",
             "pvecm could not read",
@@ -49,6 +54,46 @@ fn a_change_that_is_refused_or_rejected_leaves_the_settings_as_they_were() {
         bed.await_configuration();
         assert_eq!(bed.run(2, settings), before, "{script}");
     }
+}
+
+/// The two procedures of "Move the cluster to another network" in the guide.
+fn a_cluster_moves_over_a_second_link_and_back_by_restarts() {
+    let mut bed = Testbed::start(Setup {
+        links: 2,
+        ..Setup::new(3)
+    });
+    let await_link = |bed: &mut Testbed, network: &str| {
+        let script = format!("[ $(corosyncctl status | grep -c '{network}.* connected') = 2 ]");
+        for node in bed.nodes() {
+            bed.await_condition(node, &script);
+        }
+    };
+    await_link(&mut bed, "10.77.0.");
+    bed.edit(1, "/ring1_addr/d");
+
+    bed.edit(
+        1,
+        r"s/ring0_addr: 10.77.0.\(.*\)/&\n    ring1_addr: 10.77.1.\1/",
+    );
+    await_link(&mut bed, "10.77.1.");
+    bed.edit(1, "/ring0_addr/d");
+    bed.machines.network().lose_on(0, 100);
+    bed.await_health();
+
+    bed.machines.network().heal();
+    bed.save_edit(1, "s/ring1_addr: 10.77.1./ring0_addr: 10.77.0./");
+    for node in bed.nodes() {
+        bed.await_condition(node, "grep ring0_addr /etc/corosync/corosync.conf");
+    }
+    let refusal = bed.run(1, "! corosyncctl reload");
+    assert!(refusal.contains("add a second link"), "{refusal}");
+    bed.await_health();
+    let nodes = bed.nodes();
+    bed.machines.run_on(&nodes, "systemctl stop corosync");
+    bed.machines.network().lose_on(1, 100);
+    bed.machines.run_on(&nodes, "systemctl start corosync");
+    bed.await_configuration();
+    bed.await_health();
 }
 
 pub(crate) fn doctor_finds_a_copy_that_has_overtaken_its_original() {

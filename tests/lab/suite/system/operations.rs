@@ -2,6 +2,7 @@
 
 use lab::sandbox::Test;
 
+mod addresses;
 mod cfg;
 pub(crate) mod changes;
 mod interrupted;
@@ -11,6 +12,7 @@ pub(crate) mod upgrade;
 
 pub(crate) fn tests() -> Vec<Test> {
     [
+        addresses::tests(),
         cfg::tests(),
         changes::tests(),
         interrupted::tests(),

@@ -127,6 +127,7 @@ pub fn settings(options: &Options, nodes: &[&Identity], index: usize) -> Executi
         links,
         quorum,
         arbiters,
+        bound: addresses.clone(),
         addresses,
         accounts,
         config_version: 0,

@@ -369,12 +369,23 @@ fn a_node_moves_and_is_renamed_and_removed_while_the_others_go_on() {
     let mut cluster = start(&Spec {
         flavour: Flavour::Ours,
         token_ms: Some(5000),
+        links: 2,
         ..Spec::default()
     });
     let before = ring(&cluster);
     let add = cluster.run_on(3, "ip", ["addr", "add", "10.77.0.33/24", "dev", "eth0"]);
     assert!(add.status.success(), "{add:?}");
-    succeed(&cluster, 1, &["node", "move", "node3", "10.77.0.33"]);
+    // It is refused until the second link is connected.
+    let moved = || {
+        ctl(&cluster, 1, &["node", "move", "node3", "10.77.0.33"])
+            .0
+            .filter(|it| *it == 0)
+    };
+    assert!(
+        eventually(HANG, moved).is_some(),
+        "{}",
+        cluster.node(1).log()
+    );
     succeed(&cluster, 2, &["node", "rename", "node3", "gamma"]);
     let shown = || {
         let (_, said) = ctl(&cluster, 1, &["status"]);

@@ -2,6 +2,8 @@
 
 use protocol::links::{Addresses, LinkId};
 
+use services::executive::FileRequest;
+
 use super::*;
 
 /// The links with the last bytes of their addresses.
@@ -23,42 +25,90 @@ fn addresses(last: &[u32]) -> Addresses {
         .collect()
 }
 
-#[test]
-fn the_only_connected_link_changes_its_address_when_all_nodes_know_of_it() {
-    let mut net = Net::new(2);
-    net.run_for(Duration::from_secs(2));
-    let mut next = settings(1, 2);
-    next.addresses = addresses(&[1, 11]);
-    // The peer has a link more than this node.
-    next.links.peers[0].addresses = addresses(&[12, 22, 32]);
-    net.with(1, |node, now| fixtures::reconfigure(node, now, &next));
-    assert_eq!(links(&net), [(0, 2), (1, 22)]);
-    let at = net.now() + next.ring.token_timeout;
-    net.run_for(HOP * 2);
-    // A second request for the same change puts nothing off.
-    net.with(1, |node, now| fixtures::reconfigure(node, now, &next));
-    assert_eq!(net.executive(1).inspect().next_move(), Some(at));
-    net.run_for(next.ring.token_timeout - HOP * 3);
-    assert_eq!(links(&net), [(0, 2), (1, 22)]);
-    net.run_for(HOP);
-    assert_eq!(links(&net), [(0, 12), (1, 22)]);
+/// Node 1 reloads, and each node finds the default settings after `edit`. Returns whether node 1 has
+/// applied them.
+fn reload(net: &mut Net, edit: impl Fn(u32, &mut ExecutiveSettings)) -> bool {
+    net.with(1, |node, now| node.handle(now, NodeInput::Reload));
+    net.run_for(Duration::from_millis(200));
+    for node in net.running() {
+        let mut next = Box::new(settings(node, 2));
+        edit(node, &mut next);
+        let check = net.take(node).into_iter().find_map(|effect| match effect {
+            Effect::File(FileRequest::Check(check, _)) => Some(check),
+            _ => None,
+        });
+        let done = Done::Checked(check.expect("a check"), Checked::Good(next));
+        net.with(node, |node, now| node.handle(now, NodeInput::Done(done)));
+    }
+    net.run_for(Duration::from_millis(200));
+    let mut effects = net.take(1).into_iter();
+    effects.any(|effect| matches!(effect, Effect::File(FileRequest::Apply(_))))
+}
 
-    // The peer answers at none of its addresses. Nothing must wait for a node without a connection.
-    net.run_for(Duration::from_secs(5));
-    next.links.peers[0].addresses = addresses(&[13]);
-    net.with(1, |node, now| fixtures::reconfigure(node, now, &next));
-    assert_eq!(links(&net), [(0, 13)]);
+/// Gives nodes 1 and 2 these addresses.
+fn listing(all: [Addresses; 2]) -> impl Fn(u32, &mut ExecutiveSettings) {
+    move |node, next| {
+        next.addresses = all[index(node)].clone();
+        next.bound = next.addresses.clone();
+        next.links.peers[0].addresses = all[index(3 - node)].clone();
+    }
 }
 
 #[test]
-fn addresses_change_at_once_while_the_link_in_use_stays() {
+fn a_reload_that_leaves_a_connected_peer_no_working_link_is_refused() {
+    let mut net = Net::new(2);
+    net.run_for(Duration::from_secs(2));
+    let on = |link, address| Addresses::from_iter([(LinkId::new(link).expect("a link"), address)]);
+    for (what, all) in [
+        ("one address", [addresses(&[1]), addresses(&[12])]),
+        ("all addresses", [addresses(&[11]), addresses(&[12])]),
+        (
+            "the port",
+            [1, 2].map(|it| on(0, SocketAddr::new(address(it).ip(), 9))),
+        ),
+        (
+            "another link instead",
+            [1, 2].map(|it| on(1, address(it + 20))),
+        ),
+        (
+            "with a new link",
+            [addresses(&[1, 21]), addresses(&[12, 22])],
+        ),
+    ] {
+        assert!(!reload(&mut net, listing(all)), "{what}");
+        assert_eq!(links(&net), [(0, 2)], "{what}");
+    }
+    let binds_elsewhere = |node, next: &mut ExecutiveSettings| {
+        if node == 2 {
+            next.bound = addresses(&[12]);
+        }
+    };
+    assert!(!reload(&mut net, binds_elsewhere));
+
+    // Nothing passes on the second link, so it does not count.
+    assert!(reload(
+        &mut net,
+        listing([addresses(&[1, 21]), addresses(&[2, 22])])
+    ));
+    assert!(!reload(
+        &mut net,
+        listing([addresses(&[1, 21]), addresses(&[12, 22])])
+    ));
+    assert!(reload(
+        &mut net,
+        listing([addresses(&[1, 21]), addresses(&[2, 32])])
+    ));
+    assert_eq!(links(&net), [(0, 2), (1, 32)]);
+}
+
+#[test]
+fn a_link_is_not_connected_until_its_new_address_has_answered() {
+    // Otherwise a second reload could take the last working link away.
     let mut net = Net::new(2);
     net.run_for(Duration::from_secs(2));
     let mut next = settings(1, 2);
-    next.addresses = addresses(&[1, 11]);
-    for second in [22_u8, 32] {
-        next.links.peers[0].addresses = addresses(&[2, second.into()]);
-        net.with(1, |node, now| fixtures::reconfigure(node, now, &next));
-        assert_eq!(links(&net), [(0, 2), (1, second)]);
-    }
+    next.links.peers[0].addresses = addresses(&[12]);
+    net.with(1, |node, now| fixtures::reconfigure(node, now, &next));
+    let mut links = net.executive(1).inspect().links().links();
+    assert!(links.all(|link| !link.is_connected));
 }
