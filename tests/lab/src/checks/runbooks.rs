@@ -11,6 +11,7 @@
 mod exception;
 mod file;
 mod random;
+mod rollout;
 mod script;
 mod site;
 mod split;
@@ -27,6 +28,7 @@ use std::{sync::Mutex, thread};
 pub use self::{
     exception::Exception,
     random::random_script,
+    rollout::random_rollout,
     script::Script,
     status::Status,
     trial::{Ending, Forced, Trial},

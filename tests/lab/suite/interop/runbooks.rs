@@ -6,8 +6,8 @@
 //!
 //! | value | plays |
 //! |---|---|
-//! | empty | the table, and the seeds from `FROM` (0) on, `SEEDS` (200) in all |
-//! | `role-`, `seed-017` | those whose names contain the text |
+//! | empty | the table, and a random runbook and a rollout for each of `SEEDS` (200) seeds from `FROM` (0) on |
+//! | `role-`, `seed-017`, `rollout-` | those whose names contain the text |
 //! | `setup abc, start abc; stop c` | this script |
 //!
 //! Several values are separated by `|`.
@@ -19,7 +19,7 @@ use std::{
 };
 
 use lab::{
-    runbooks::{self, Outcome, Runbook, Script, random_script},
+    runbooks::{self, Outcome, Runbook, Script, random_rollout, random_script},
     sandbox, system_tests,
 };
 
@@ -39,7 +39,10 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 }
 
 fn corosync_does_no_better_in_a_few_runbooks() {
-    check(table(|marks| marks.contains(&"sample")));
+    let mut chosen = table(|marks| marks.contains(&"sample"));
+    // In this one, a rule withholds quorum.
+    chosen.push(rollout(4));
+    check(chosen);
 }
 
 fn corosync_does_no_better_in_any_runbook() {
@@ -54,6 +57,7 @@ fn corosync_does_no_better_in_any_runbook() {
     let from: u64 = number("FROM", 0);
     for seed in from..from + number("SEEDS", 200) {
         chosen.push(unlisted(format!("seed-{seed:03}"), random_script(seed)));
+        chosen.push(rollout(seed));
     }
     let selection = env::var(SELECTION).expect("the test is listed only with a selection");
     let values = || selection.split('|').map(str::trim);
@@ -62,6 +66,15 @@ fn corosync_does_no_better_in_any_runbook() {
         chosen.push(unlisted(format!("script-{index}"), Script::parse(text)));
     }
     check(chosen);
+}
+
+fn rollout(seed: u64) -> Runbook {
+    Runbook {
+        name: format!("rollout-{seed:03}"),
+        script: random_rollout(seed),
+        forces_max: 0,
+        may_split: false,
+    }
 }
 
 /// The runbooks of the table, by the words after their names.
@@ -104,6 +117,7 @@ fn check(chosen: Vec<Runbook>) {
         worse.len(),
         uncompared.len()
     );
+    print_withheld(&outcomes);
     print_splits(&outcomes);
     check_parsers(&outcomes);
     let names: Vec<_> = worse.iter().map(|it| &it.runbook.name).collect();
@@ -112,6 +126,17 @@ fn check(chosen: Vec<Runbook>) {
         10 * uncompared.len() <= outcomes.len(),
         "too few runbooks were compared"
     );
+}
+
+fn print_withheld(outcomes: &[Outcome]) {
+    let mut counts = BTreeMap::<_, usize>::new();
+    for outcome in outcomes {
+        let rules: BTreeSet<_> = outcome.trials.iter().flat_map(|it| &it.withheld).collect();
+        for rule in rules {
+            *counts.entry(rule).or_default() += 1;
+        }
+    }
+    println!("rollouts in which a rule has withheld quorum: {counts:?}");
 }
 
 /// Counts all trials, including those that others have outvoted.
@@ -136,7 +161,7 @@ fn print_failure(outcome: &Outcome) {
     }
     // A script on the command line has no limit on force.
     let is_listed = outcome.runbook.forces_max < usize::MAX;
-    let selection = if is_listed {
+    let selection = if is_listed && !name.starts_with("rollout-") {
         name.clone()
     } else {
         script.to_string()

@@ -3,11 +3,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
+    net::Ipv4Addr,
     path::Path,
 };
 
 use crate::{
-    Network, NodeNumber,
+    LinkNumber, Network, NodeNumber, PORT,
     qdevice::{self, DeviceSpec},
 };
 
@@ -38,6 +39,11 @@ pub(super) struct File {
     pub(super) features: BTreeSet<Feature>,
     /// The host whose address is mistyped.
     pub(super) typo: Option<NodeNumber>,
+    /// The votes of the hosts that have more than one.
+    pub(super) weights: BTreeMap<NodeNumber, u32>,
+    pub(super) links: BTreeSet<LinkNumber>,
+    /// The hosts that are listed with their second address on link 0.
+    pub(super) moved: Hosts,
 }
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -50,6 +56,8 @@ pub(super) enum Feature {
     Ffsplit,
     Lms,
     LongToken,
+    SlowerToken,
+    OtherPort,
 }
 
 impl File {
@@ -60,12 +68,29 @@ impl File {
             ids: listed.iter().map(|&host| (host, host.into())).collect(),
             features: BTreeSet::new(),
             typo: None,
+            weights: BTreeMap::new(),
+            links: BTreeSet::from([0]),
+            moved: Hosts::new(),
         };
         for word in &words[1..] {
+            let for_each_host = |digits: &str| -> BTreeMap<_, _> {
+                assert_eq!(
+                    digits.len(),
+                    listed.len(),
+                    "{word}: one digit for each host"
+                );
+                let numbers = digits.chars().map(|it| it.to_digit(10).expect("a digit"));
+                listed.iter().copied().zip(numbers).collect()
+            };
             if let Some(digits) = word.strip_prefix("ids=") {
-                assert_eq!(digits.len(), listed.len(), "{word}: one id for each host");
-                let ids = digits.chars().map(|id| id.to_digit(10).expect("a digit"));
-                file.ids = listed.iter().copied().zip(ids).collect();
+                file.ids = for_each_host(digits);
+            } else if let Some(digits) = word.strip_prefix("votes=") {
+                file.weights = for_each_host(digits);
+                file.weights.retain(|_, votes| *votes != 1);
+            } else if let Some(digits) = word.strip_prefix("links=") {
+                file.links = digits.bytes().map(|digit| digit - b'0').collect();
+            } else if let Some(moved) = word.strip_prefix("moved=") {
+                file.moved = hosts(moved);
             } else if let Some(host) = word.strip_prefix("typo=") {
                 file.typo = hosts(host).pop_first();
             } else {
@@ -89,9 +114,18 @@ impl File {
         self.has(Feature::Ffsplit) || self.has(Feature::Lms)
     }
 
-    /// Each listed host has one.
+    fn weight(&self, host: NodeNumber) -> u32 {
+        self.weights.get(&host).copied().unwrap_or(1)
+    }
+
+    /// The votes of those of the hosts that are listed.
+    pub(super) fn votes_of(&self, hosts: &Hosts) -> u32 {
+        let listed = hosts & &self.hosts();
+        listed.into_iter().map(|host| self.weight(host)).sum()
+    }
+
     pub(super) fn node_votes(&self) -> u32 {
-        u32::try_from(self.ids.len()).expect("a few hosts")
+        self.votes_of(&self.hosts())
     }
 
     pub(super) fn device_votes(&self) -> u32 {
@@ -109,7 +143,7 @@ impl File {
 
     /// Whether these hosts have more than half of the votes, without help from the device.
     pub(super) fn is_majority(&self, hosts: &Hosts) -> bool {
-        2 * (hosts & &self.hosts()).len() > self.votes() as usize
+        2 * self.votes_of(hosts) > self.votes()
     }
 
     /// The text for a node that has its key and its state in `directory`.
@@ -117,23 +151,34 @@ impl File {
         let directory = directory.display();
         let token_ms = if self.has(Feature::LongToken) {
             30_000
+        } else if self.has(Feature::SlowerToken) {
+            1500
         } else {
             1000
         };
         let quorum: String = self.features.iter().map(|it| it.quorum_lines()).collect();
         let node = |(&host, id): (&NodeNumber, &u32)| {
-            let error = if self.typo == Some(host) { 100 } else { 0 };
-            let address = Network::address(host + error);
-            format!(
-                "  node {{\n    nodeid: {id}\n    name: node{host}\n    ring0_addr: {address}\n  }}\n"
-            )
+            let mut lines = format!("    nodeid: {id}\n    name: node{host}\n");
+            for &link in &self.links {
+                lines += &format!("    ring{link}_addr: {}\n", self.address(host, link));
+            }
+            if let Some(votes) = self.weights.get(&host) {
+                lines += &format!("    quorum_votes: {votes}\n");
+            }
+            format!("  node {{\n{lines}  }}\n")
         };
+        let interface = |link: &LinkNumber| {
+            let port = PORT + 10 + u16::from(*link);
+            format!("  interface {{\n    linknumber: {link}\n    mcastport: {port}\n  }}\n")
+        };
+        let with_other_port = self.links.iter().filter(|_| self.has(Feature::OtherPort));
+        let interfaces: String = with_other_port.map(interface).collect();
         let nodes: String = self.ids.iter().map(node).collect();
         // Dozens of daemons with real-time priority could starve the machine.
         format!(
             "totem {{\n  version: 2\n  cluster_name: test\n  transport: knet\n  \
              crypto_cipher: aes256\n  crypto_hash: sha256\n  keyfile: {directory}/authkey\n  \
-             token: {token_ms}\n  token_coefficient: 0\n}}\n\
+             token: {token_ms}\n  token_coefficient: 0\n{interfaces}}}\n\
              logging {{\n  to_stderr: yes\n  to_syslog: no\n  timestamp: hires\n}}\n\
              quorum {{\n  provider: corosync_votequorum\n{quorum}}}\n\
              system {{\n  sched_rr: no\n  state_dir: {directory}/state\n  \
@@ -141,6 +186,21 @@ impl File {
              nodelist {{\n{nodes}}}\n"
         )
     }
+
+    fn address(&self, host: NodeNumber, link: LinkNumber) -> Ipv4Addr {
+        if self.typo == Some(host) {
+            Network::address_on(link, host + 100)
+        } else if link == 0 && self.moved.contains(&host) {
+            second_address(host)
+        } else {
+            Network::address_on(link, host)
+        }
+    }
+}
+
+/// Another address of a host on link 0.
+pub(super) fn second_address(host: NodeNumber) -> Ipv4Addr {
+    Network::address(host + 50)
 }
 
 impl fmt::Display for File {
@@ -152,6 +212,17 @@ impl fmt::Display for File {
         }
         if let Some(host) = self.typo {
             write!(f, " typo={}", letter(host))?;
+        }
+        if !self.weights.is_empty() {
+            let votes = self.ids.keys().map(|&host| self.weight(host).to_string());
+            write!(f, " votes={}", String::from_iter(votes))?;
+        }
+        if self.links != BTreeSet::from([0]) {
+            let links = self.links.iter().map(LinkNumber::to_string);
+            write!(f, " links={}", String::from_iter(links))?;
+        }
+        if !self.moved.is_empty() {
+            write!(f, " moved={}", letters(&self.moved))?;
         }
         for (name, feature) in FEATURES {
             if self.has(feature) {
@@ -178,12 +249,12 @@ impl Feature {
                 votes: None,
                 ..DeviceSpec::default()
             }),
-            Self::LongToken => String::new(),
+            Self::LongToken | Self::SlowerToken | Self::OtherPort => String::new(),
         }
     }
 }
 
-const FEATURES: [(&str, Feature); 8] = [
+const FEATURES: [(&str, Feature); 10] = [
     ("two_node", Feature::TwoNode),
     ("wait_for_all", Feature::WaitForAll),
     ("wait_for_all=0", Feature::NoWaitForAll),
@@ -192,4 +263,6 @@ const FEATURES: [(&str, Feature); 8] = [
     ("ffsplit", Feature::Ffsplit),
     ("lms", Feature::Lms),
     ("long_token", Feature::LongToken),
+    ("slower_token", Feature::SlowerToken),
+    ("other_port", Feature::OtherPort),
 ];

@@ -31,11 +31,13 @@ use crate::NodeNumber;
 /// | `wait 500` | milliseconds between two faults |
 /// | `quorate ab`, `blocked ab` | after this round, our daemon must have quorum there, or must not and is not forced |
 /// | `timed` | in this round, quorum must not come later than with corosync |
+/// | `turn` | this round is one host's turn in a rollout: any rings may form, and only quorum is compared |
 ///
 /// A `FILE` is the listed hosts, then any of `ids=132`, `two_node`, `wait_for_all`,
 /// `wait_for_all=0`, `typo=b` (a wrong address for that member),
 /// `last_man_standing`, `auto_tie_breaker`, `ffsplit` or `lms` (corosync-qdevice), and `long_token`
-/// (30 s instead of 1 s).
+/// (30 s instead of 1 s). A rollout can also have `votes=211`, `links=01`, `moved=ab` (other addresses
+/// on link 0), `other_port` and `slower_token` (1.5 s).
 #[derive(Clone, Debug)]
 pub struct Script {
     pub(super) rounds: Vec<Round>,
@@ -59,6 +61,7 @@ pub(super) enum Step {
     Run(NodeNumber, Tool),
     Wait(Duration),
     Timed,
+    Turn,
     Quorate(Hosts),
     Blocked(Hosts),
 }
@@ -130,7 +133,11 @@ impl Round {
         self.steps.iter().all(|step| {
             matches!(
                 step,
-                Step::File(..) | Step::Run(_, Tool::Reload) | Step::Quorate(_) | Step::Blocked(_)
+                Step::File(..)
+                    | Step::Run(_, Tool::Reload)
+                    | Step::Turn
+                    | Step::Quorate(_)
+                    | Step::Blocked(_)
             )
         })
     }
@@ -174,6 +181,7 @@ impl Step {
             ["blocked", who] => Self::Blocked(hosts(who)),
             ["wait", ms] => Self::Wait(Duration::from_millis(number(ms).into())),
             ["timed"] => Self::Timed,
+            ["turn"] => Self::Turn,
             _ => panic!("no such step: {text:?}"),
         }
     }

@@ -49,7 +49,12 @@ impl Site {
             Step::Run(host, Tool::Reload) if self.can_reload(*host) => {
                 self.load(&self.partition_of(*host));
             }
-            Step::Run(..) | Step::Wait(_) | Step::Timed | Step::Quorate(_) | Step::Blocked(_) => {}
+            Step::Run(..)
+            | Step::Wait(_)
+            | Step::Timed
+            | Step::Turn
+            | Step::Quorate(_)
+            | Step::Blocked(_) => {}
         }
     }
 

@@ -7,12 +7,14 @@ use std::{
     path::Path,
     process::{Command, Output},
     thread,
+    time::Duration,
 };
 
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{
-    file::{File, Hosts, letter},
+    file::{File, Hosts, letter, second_address},
+    rollout::Rings,
     script::{Action, Script, Step, Tool},
     site::Site,
     split::{self, ClientRecord, Overlap},
@@ -20,7 +22,7 @@ use super::{
     watcher::{Callback, Watcher},
 };
 use crate::{
-    Cluster, Flavour, HANG, NodeNumber, Spec, now_ns,
+    Cluster, Flavour, HANG, NodeNumber, Spec, eventually, now_ns,
     qdevice::{Qdevice, Qnetd},
     sandbox,
 };
@@ -33,6 +35,9 @@ pub(crate) struct Testbed {
     qnetd: Option<Qnetd>,
     /// Their cables are pulled, because a machine without power sends no last packets.
     powered_off: Hosts,
+    /// While the files of a rollout differ, corosync may form rings without end. It then neither
+    /// reports that it is ready nor stops, and the rollout continues as it would under systemd.
+    may_hang: bool,
     cluster: Cluster,
 }
 
@@ -40,12 +45,20 @@ impl Testbed {
     /// Creates the hosts that the script needs. No daemon runs yet.
     pub(super) fn new(flavour: Flavour, script: &Script) -> Self {
         let last = script.files().flat_map(File::hosts).max();
+        let last_link = script.files().flat_map(|file| &file.links).max();
         let cluster = Cluster::new(Spec {
+            links: last_link.map_or(1, |link| link + 1),
             flavour,
             nodes: last.expect("a script begins with `setup`"),
             hosts: true,
             ..Spec::default()
         });
+        for host in Hosts::from_iter(script.files().flat_map(|file| file.moved.clone())) {
+            let address = format!("{}/24", second_address(host));
+            let add = ["address", "add", &address, "dev", "eth0"];
+            let namespace = cluster.network().node(host);
+            namespace.enter(|| sandbox::run(Command::new("ip").args(add)));
+        }
         let has_device = script.files().any(File::has_device);
         Self {
             qnetd: has_device.then(|| Qnetd::start(&cluster)),
@@ -61,6 +74,7 @@ impl Testbed {
             devices: BTreeMap::new(),
             qnetd: None,
             powered_off: Hosts::new(),
+            may_hang: false,
             cluster,
         }
     }
@@ -94,6 +108,7 @@ impl Testbed {
             Step::QnetdDown => self.qnetd = None,
             Step::QnetdUp => self.qnetd = Some(Qnetd::start(&self.cluster)),
             Step::Wait(time) => thread::sleep(*time),
+            Step::Turn => self.may_hang = self.flavour() == Flavour::Debian,
             Step::Timed | Step::Quorate(_) | Step::Blocked(_) => {}
             Step::Run(..) => unreachable!("the trial calls `run`, because it needs the output"),
         }
@@ -209,6 +224,27 @@ impl Testbed {
         Ok(latest_ns)
     }
 
+    /// The rings whose members all report them, and the time of the latest change of any view.
+    pub(super) fn rings(&mut self, site: &Site) -> (Rings, u64) {
+        let mut reporters = BTreeMap::<_, Vec<_>>::new();
+        let mut latest_ns = 0;
+        for host in site.active() {
+            self.supervise_device(host, site);
+            self.watcher(host).read();
+            if let Some(view) = self.view(host) {
+                let ring = reporters.entry((view.ring, view.member_ids()));
+                ring.or_default().push((host, view.quorate == Some(true)));
+                latest_ns = latest_ns.max(view.t_ns);
+            }
+        }
+        reporters.retain(|(_, ids), reports| reports.len() == ids.len());
+        let rings = reporters.values().map(|reports| {
+            let members = reports.iter().map(|(host, _)| *host).collect();
+            (members, reports.iter().any(|(_, is_quorate)| *is_quorate))
+        });
+        (rings.collect(), latest_ns)
+    }
+
     /// Whether a daemon has a member that its file does not list.
     pub(super) fn has_removed_member(&self, site: &Site) -> bool {
         site.active().into_iter().any(|host| {
@@ -295,8 +331,13 @@ impl Testbed {
             Action::Stop => {
                 self.stop_device(host);
                 self.finish_watcher(host);
-                self.cluster.node_mut(host).terminate();
-                self.cluster.node_mut(host).wait_end();
+                let node = self.cluster.node_mut(host);
+                node.terminate();
+                if self.may_hang && eventually(STOP_MAX, || (!node.runs()).then_some(())).is_none()
+                {
+                    node.daemon().signal(Signal::KILL);
+                }
+                node.wait_end();
             }
             Action::Kill => self.kill(host),
             Action::PowerOff => {
@@ -327,7 +368,9 @@ impl Testbed {
     }
 
     fn start_clients(&mut self, host: NodeNumber, site: &Site) {
-        self.cluster.node_mut(host).wait_ready();
+        if !self.may_hang {
+            self.cluster.node_mut(host).wait_ready();
+        }
         let watcher = Watcher::start(&self.cluster, host, site.id(host));
         self.watchers.insert(host, watcher);
         self.supervise_device(host, site);
@@ -377,6 +420,9 @@ impl Testbed {
         }
     }
 }
+
+/// After this time, a corosync that may hang is killed.
+const STOP_MAX: Duration = Duration::from_secs(5);
 
 /// A way to disrupt a healthy node.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

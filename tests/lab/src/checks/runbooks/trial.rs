@@ -11,7 +11,8 @@ use std::{
 use super::{
     Runbook,
     exception::{Exception, Exceptions},
-    file::{Feature, File, letter},
+    file::{Feature, File, Hosts, letter, letters},
+    rollout::{self, Rings, Rollout},
     script::{Round, Step, Tool},
     site::Site,
     status::Status,
@@ -29,6 +30,8 @@ pub struct Trial {
     pub ending: Ending,
     /// Each time that our daemon was rightly stricter than corosync.
     pub forced: Vec<Forced>,
+    /// The rules by which it has withheld quorum in the turns of a rollout.
+    pub withheld: BTreeSet<Wait>,
     /// The exceptions under which clients have had quorum on two sides.
     pub excused: BTreeSet<Exception>,
     /// The longest overlap without an exception that was short enough to be a late callback.
@@ -95,6 +98,9 @@ impl fmt::Display for Trial {
         for Forced { reason, waiting } in &self.forced {
             write!(f, "; stricter ({reason:?}): {waiting}")?;
         }
+        for rule in &self.withheld {
+            write!(f, "; withheld ({rule:?})")?;
+        }
         for exception in &self.excused {
             write!(f, "; excused split ({exception:?})")?;
         }
@@ -124,12 +130,15 @@ struct Player<'a> {
     theirs: Testbed,
     site: Site,
     history: History,
+    rollout: Rollout,
     voters: Voters,
     exceptions: Exceptions,
     /// The number of steps that our cluster has been through.
     played: usize,
     /// The partitions at the end of the last round.
     before: Vec<Partition>,
+    /// The hosts that had quorum with our daemon then.
+    quorate: Hosts,
     /// What our `corosync-cfgtool -R` has printed in this round, if it had to apply the files.
     reload_answer: Option<String>,
     trial: Trial,
@@ -146,11 +155,13 @@ impl<'a> Player<'a> {
             theirs: Testbed::new(Flavour::Debian, &runbook.script),
             site: Site::default(),
             history: History::default(),
+            rollout: Rollout::default(),
             reload_answer: None,
             voters: Voters::default(),
             exceptions: Exceptions::default(),
             played: 0,
             before: Vec::new(),
+            quorate: Hosts::new(),
             trial: Trial::default(),
         }
     }
@@ -159,12 +170,24 @@ impl<'a> Player<'a> {
         self.trial.transcript.push(round.text.clone());
         self.reload_answer = None;
         let began_ns = now_ns();
+        let is_turn = round.steps.contains(&Step::Turn);
         for step in &round.steps {
             self.played += 1;
             match step {
+                // Either daemon may refuse. The comparison shows what that has cost.
+                Step::Run(host, tool) if is_turn => {
+                    let status = self.theirs.run(*host, *tool).status;
+                    self.note(format_args!("{tool} with corosync: {status}"));
+                    if self.run_on_ours(*host, *tool).is_err() {
+                        self.rollout.apply(step, &self.site);
+                    }
+                }
                 Step::Run(host, tool) => self.run_on_both(*host, *tool)?,
                 _ => self.play_on_both(step)?,
             }
+        }
+        if is_turn {
+            return self.end_turn(round, began_ns);
         }
         if !self.site.is_predictable() {
             return self.watch();
@@ -198,6 +221,83 @@ impl<'a> Player<'a> {
             self.compare_times(began_ns)?;
         }
         Ok(())
+    }
+
+    /// Compares quorum after one host's turn in a rollout.
+    fn end_turn(&mut self, round: &Round, began_ns: u64) -> Result<(), Ending> {
+        let (since_ns, deadline) = (now_ns(), Instant::now() + PATIENCE);
+        let (ours, theirs, rules) = loop {
+            self.check_alive()?;
+            let [(ours, our_ns), (theirs, their_ns)] =
+                [&mut self.ours, &mut self.theirs].map(|it| it.rings(&self.site));
+            let quiet = Duration::from_nanos(now_ns() - since_ns.max(our_ns).max(their_ns));
+            let is_late = Instant::now() > deadline;
+            if is_late || quiet > self.quiet_time().max(TURN_QUIET) {
+                let rules = self.rules_for_withheld(&ours, &theirs);
+                if is_late || rules.is_ok() {
+                    break (ours, theirs, rules);
+                }
+            }
+            thread::sleep(LOOK_PERIOD);
+        };
+        let show = |rings: &Rings| {
+            Vec::from_iter(
+                rings
+                    .iter()
+                    .map(|(members, has_it)| (letters(members), *has_it)),
+            )
+        };
+        self.note(format_args!(
+            "quorum: corosync {:?}; ours {:?}",
+            show(&theirs),
+            show(&ours)
+        ));
+        self.check_sides()?;
+        self.trial.withheld.extend(rules?);
+        let quorate = rollout::quorate(&ours);
+        // Rule 2. Only corosync-qdevice may end quorum after a reload.
+        if round.only_reloads() && !self.runbook.script.files().any(File::has_device) {
+            let has_lost = |host: &&NodeNumber| self.ours.has_lost_quorum(**host, began_ns);
+            if let Some(host) = self.quorate.iter().find(has_lost) {
+                let details = format!("on {}", letter(*host));
+                return Err(Ending::Worse(Symptom::ReloadCostsQuorum, details));
+            }
+        }
+        self.record(Vec::new());
+        self.rollout.record(&quorate);
+        self.quorate = quorate;
+        Ok(())
+    }
+
+    /// A rule for each ring that has quorum with corosync, and none with our daemon.
+    fn rules_for_withheld(&self, ours: &Rings, theirs: &Rings) -> Result<Vec<Wait>, Ending> {
+        let quorate = rollout::quorate(ours);
+        let is_last = self.played == self.runbook.script.steps().count();
+        let mut rules = Vec::new();
+        for (members, _) in theirs.iter().filter(|(_, is_quorate)| **is_quorate) {
+            // Until the last turn, the two daemons may leave out different hosts.
+            if members.is_subset(&quorate) || !is_last && !members.is_disjoint(&quorate) {
+                continue;
+            }
+            let status = self.ours.status(members);
+            let worse = |symptom| {
+                let shown = status
+                    .as_ref()
+                    .map_or("another ring".to_owned(), Status::to_string);
+                Ending::Worse(
+                    symptom,
+                    format!("{}: corosync quorate; ours {shown}", letters(members)),
+                )
+            };
+            let rule = self.rollout.reason_for(members, &self.site);
+            rules.push(rule.ok_or_else(|| worse(Symptom::NoQuorum))?);
+            // With its old file, corosync would have no quorum either, so the tool advises nothing.
+            let is_silent = status.as_ref().is_some_and(|it| it.way_out().is_none());
+            if is_silent && !self.rollout.awaits_reload(members) {
+                return Err(worse(Symptom::NoWayOut));
+            }
+        }
+        Ok(rules)
     }
 
     /// Plays the steps that are left when the comparison has ended. They must not split our cluster,
@@ -249,6 +349,7 @@ impl<'a> Player<'a> {
     /// Notes a step that has taken effect in our cluster.
     fn follow(&mut self, step: &Step, began_ns: u64) {
         self.history.apply(step);
+        self.rollout.apply(step, &self.site);
         self.voters.apply(step, &self.site);
         self.exceptions
             .apply(step, began_ns..now_ns(), &self.site, &self.voters);
@@ -262,6 +363,8 @@ impl<'a> Player<'a> {
             self.voters.record(partition, &self.site);
             quorate.insert(partition.members.clone());
         }
+        self.quorate = quorate.iter().flatten().copied().collect();
+        self.rollout.record(&self.quorate);
         self.exceptions.settle(now_ns(), &self.site, quorate);
         self.before = partitions;
     }
@@ -529,16 +632,7 @@ impl<'a> Player<'a> {
         };
         let deadline = Instant::now() + limit;
         loop {
-            self.ours
-                .check_alive(&self.site)
-                .map_err(|details| Ending::Worse(Symptom::Crash, details))?;
-            self.theirs
-                .check_alive(&self.site)
-                .map_err(Ending::NoReference)?;
-            // That is a fault which only one of the clusters has had.
-            if self.ours.has_qnetd_crashed() || self.theirs.has_qnetd_crashed() {
-                return Err(Ending::NoReference("corosync-qnetd has ended".to_owned()));
-            }
+            self.check_alive()?;
             match self.look(since_ns) {
                 Err(_) if Instant::now() < deadline => thread::sleep(LOOK_PERIOD),
                 Err(Ending::Worse(..)) if self.ours.has_removed_member(&self.site) => {
@@ -547,6 +641,20 @@ impl<'a> Player<'a> {
                 result => return result,
             }
         }
+    }
+
+    fn check_alive(&mut self) -> Result<(), Ending> {
+        self.ours
+            .check_alive(&self.site)
+            .map_err(|details| Ending::Worse(Symptom::Crash, details))?;
+        self.theirs
+            .check_alive(&self.site)
+            .map_err(Ending::NoReference)?;
+        // That is a fault which only one of the clusters has had.
+        if self.ours.has_qnetd_crashed() || self.theirs.has_qnetd_crashed() {
+            return Err(Ending::NoReference("corosync-qnetd has ended".to_owned()));
+        }
+        Ok(())
     }
 
     /// Our daemon admits a removed host that still has its vote, and corosync does not. The rings
@@ -663,3 +771,6 @@ fn difference<'p>(round: &Round, partitions: &'p [Partition]) -> Option<(Symptom
 const PATIENCE: Duration = Duration::from_secs(15);
 /// What a busy machine may add to a time.
 const SLACK: Duration = Duration::from_secs(3);
+/// After this time without a new view, a turn of a rollout has ended. corosync needs a token timeout
+/// and a consensus timeout to give up a host.
+const TURN_QUIET: Duration = Duration::from_secs(4);

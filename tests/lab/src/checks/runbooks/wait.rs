@@ -32,6 +32,18 @@ pub enum Wait {
     /// Rule 1: the absent nodes had the vote of corosync-qnetd when the members asked for it. They
     /// got it before they failed, because our daemon notices a crash sooner.
     DeviceVote,
+    /// Rules 1 and 2, in a rollout: the members have no quorum by the voters of the old file.
+    OldVoters,
+    /// Rules 1 and 2, in a rollout: the new voters may be stored, and give the members no quorum.
+    NewVoters,
+    /// "Other quorum options": a node of a stored `two_node` pair has started, and waits for the other.
+    OtherOfPair,
+    /// "Other quorum options": each member's file has `wait_for_all`, and lists an absent node.
+    /// corosync counts votes instead, so a new node can stand in for a dead one.
+    ForAll,
+    /// "Configuration and key": a member still runs with its old file, because the files differed at
+    /// its reload, or that would have replaced the only link. corosync applies each file by itself.
+    NotApplied,
 }
 
 /// The ways of counting votes that a cluster has used.

@@ -1,0 +1,292 @@
+//! Rollouts: configuration management gives one host after the other an edited file, and restarts
+//! or reloads it.
+//!
+//! While the files differ, a host may talk to two that do not talk to each other, so no ring can be
+//! predicted. The check therefore starts from the rings that have quorum with corosync. Where our
+//! daemon has none, [`Rollout::reason_for`] must find the rule of the guarantee that withholds it.
+
+use std::collections::BTreeMap;
+
+use fastrand::Rng;
+
+use super::{
+    file::{Feature, File, Hosts, hosts, letter, letters},
+    script::{Action, Script, Step, Tool},
+    site::Site,
+    wait::Wait,
+};
+use crate::NodeNumber;
+
+/// A file, an edit of it, a dead host or none, and an order. It depends only on the seed.
+#[must_use]
+pub fn random_rollout(seed: u64) -> Script {
+    let mut rng = Rng::with_seed(seed);
+    let old = first_file(&mut rng);
+    let dead = rng.choice(old.hosts()).filter(|_| rng.u8(..3) > 0);
+    let mut new = old.clone();
+    while new == old {
+        for _ in 0..rng.u8(1..=2) {
+            edit(&mut rng, &mut new, dead);
+        }
+        make_valid(&mut rng, &mut new);
+    }
+    let mut rounds = vec![format!("setup {old}, start {}", letters(&old.hosts()))];
+    rounds.extend(dead.map(|host| format!("power-off {}", letter(host))));
+
+    let mut order = Vec::from_iter(&old.hosts() | &new.hosts());
+    order.retain(|&host| Some(host) != dead);
+    rng.shuffle(&mut order);
+    let reloads_percent = rng.choice([0, 0, 0, 50, 100]).expect("five values");
+    for host in order {
+        let at = letter(host);
+        let turn = if !new.ids.contains_key(&host) {
+            format!("stop {at}")
+        } else if !old.ids.contains_key(&host) {
+            format!("copy {at} {new}, start {at}")
+        } else if rng.u8(..100) < reloads_percent {
+            format!("copy {at} {new}, reload {at}")
+        } else {
+            format!("copy {at} {new}, stop {at}, start {at}")
+        };
+        rounds.push(format!("turn, {turn}"));
+    }
+    // As the guide says: end a rollout with one reload.
+    let mut rollout = Rollout::default();
+    let mut site = Site::default();
+    for step in Script::parse(&rounds.join("; ")).steps() {
+        site.apply(step);
+        rollout.apply(step, &site);
+    }
+    let waiting = rollout.not_applied.first();
+    rounds.extend(waiting.map(|&host| format!("turn, reload {}", letter(host))));
+    Script::parse(&rounds.join("; "))
+}
+
+fn first_file(rng: &mut Rng) -> File {
+    let listed = rng.choice(["ab", "abc", "abc", "abcd", "abcd", "abcde"]);
+    let mut file = File::parse(&[listed.expect("six lists")]);
+    for _ in 0..rng.u8(..3) {
+        toggle_option(rng, &mut file);
+    }
+    if rng.u8(..6) == 0 {
+        change_votes(rng, &mut file);
+    }
+    if rng.u8(..4) == 0 {
+        file.links.insert(1);
+    }
+    make_valid(rng, &mut file);
+    file
+}
+
+fn edit(rng: &mut Rng, file: &mut File, dead: Option<NodeNumber>) {
+    let host = rng.choice(file.hosts()).expect("a file lists a host");
+    match rng.u8(..16) {
+        0..5 if file.ids.len() > 1 => {
+            let removed = dead.filter(|_| rng.u8(..4) > 0).unwrap_or(host);
+            file.ids.remove(&removed);
+        }
+        5..7 => {
+            let added = rng.choice(&hosts("abcdef") - &file.hosts());
+            file.ids.extend(added.map(|host| (host, host.into())));
+        }
+        7 => change_votes(rng, file),
+        8..11 => toggle_option(rng, file),
+        11 => {
+            let links = rng.choice([&[0][..], &[1], &[0, 1]]).expect("three sets");
+            file.links = links.iter().copied().collect();
+        }
+        12 => file.moved.extend([host]),
+        13 => file.moved = file.hosts(),
+        14 => file.features.extend([Feature::OtherPort]),
+        _ => file.features.extend([Feature::SlowerToken]),
+    }
+}
+
+fn change_votes(rng: &mut Rng, file: &mut File) {
+    let host = rng.choice(file.hosts()).expect("a file lists a host");
+    if file.weights.remove(&host).is_none() {
+        file.weights.insert(host, rng.u32(2..=3));
+    }
+}
+
+fn toggle_option(rng: &mut Rng, file: &mut File) {
+    let options = [
+        Feature::WaitForAll,
+        Feature::WaitForAll,
+        Feature::NoWaitForAll,
+        Feature::LastManStanding,
+        Feature::AutoTieBreaker,
+        Feature::Ffsplit,
+    ];
+    let option = rng.choice(options).expect("six options");
+    if !file.features.remove(&option) {
+        file.features.insert(option);
+    }
+}
+
+/// Removes what corosync refuses or ignores, and gives most pairs `two_node`, as the tools do.
+fn make_valid(rng: &mut Rng, file: &mut File) {
+    let listed = file.hosts();
+    file.weights.retain(|host, _| listed.contains(host));
+    file.moved = &file.moved & &listed;
+    if listed.len() % 2 == 1 || !file.weights.is_empty() {
+        file.features.remove(&Feature::Ffsplit);
+        file.features.remove(&Feature::AutoTieBreaker);
+    }
+    if file.has_device() {
+        file.features.remove(&Feature::LastManStanding);
+        file.features.remove(&Feature::AutoTieBreaker);
+    }
+    file.features.remove(&Feature::TwoNode);
+    let has_third_vote =
+        file.has_device() || file.has(Feature::AutoTieBreaker) || !file.weights.is_empty();
+    if listed.len() == 2 && !has_third_vote && rng.u8(..5) > 0 {
+        file.features.insert(Feature::TwoNode);
+    }
+    // A pair that does not wait is outside the promise.
+    if file.has(Feature::WaitForAll) || file.has(Feature::TwoNode) {
+        file.features.remove(&Feature::NoWaitForAll);
+    }
+}
+
+/// What the rules need to know of a rollout. It follows the steps, and asks no daemon why it waits.
+#[derive(Debug, Default)]
+pub(super) struct Rollout {
+    /// The file with which all hosts have met.
+    old: Option<File>,
+    new: Option<File>,
+    /// The hosts that have the new file on their disks.
+    edited: Hosts,
+    /// Those of them that still run with the old file, because no reload had to be applied.
+    not_applied: Hosts,
+    /// Whether the edited hosts have had the majority that may store the new voters.
+    may_be_stored: bool,
+    /// The hosts that have not had quorum since their daemons started.
+    just_started: Hosts,
+    /// The hosts that had quorum after the last turn, and have not stopped since.
+    staying: Hosts,
+}
+
+impl Rollout {
+    /// Follows a step that `site` has applied.
+    pub(super) fn apply(&mut self, step: &Step, site: &Site) {
+        match step {
+            Step::Setup(file) => self.old = Some(file.clone()),
+            Step::File(file, hosts) => {
+                self.new = Some(file.clone());
+                self.edited.extend(hosts);
+                self.not_applied.extend(hosts);
+                self.may_be_stored |= self.old.as_ref().is_some_and(|old| {
+                    // Hosts that are being removed need no new file.
+                    let agreeing = &self.edited | &(&old.hosts() - &file.hosts());
+                    wins(old, &agreeing, true)
+                });
+            }
+            Step::Each(Action::Start, hosts) => {
+                self.just_started.extend(hosts);
+                self.not_applied = &self.not_applied - hosts;
+            }
+            Step::Run(_, Tool::Reload) if self.must_apply(site) => self.not_applied.clear(),
+            Step::Each(Action::Stop, hosts) => self.staying = &self.staying - hosts,
+            _ => {}
+        }
+    }
+
+    /// Whether all hosts that stay have the new file, and it keeps a link between each two of them.
+    fn must_apply(&self, site: &Site) -> bool {
+        let (Some(old), Some(new)) = (&self.old, &self.new) else {
+            return false;
+        };
+        let is_kept = |link: &u8| *link > 0 || new.moved.is_disjoint(&site.running);
+        (&site.running & &new.hosts()).is_subset(&self.edited)
+            && !new.has(Feature::OtherPort)
+            && old.links.intersection(&new.links).any(is_kept)
+    }
+
+    /// Whether a member has the new file on its disk, and runs with the old one.
+    pub(super) fn awaits_reload(&self, members: &Hosts) -> bool {
+        !self.not_applied.is_disjoint(members)
+    }
+
+    /// Notes that these hosts have quorum with our daemon.
+    pub(super) fn record(&mut self, quorate: &Hosts) {
+        self.just_started = &self.just_started - quorate;
+        self.staying.clone_from(quorate);
+    }
+
+    /// The rule by which these members have no quorum.
+    pub(super) fn reason_for(&self, members: &Hosts, site: &Site) -> Option<Wait> {
+        let old = self.old.as_ref()?;
+        let files = || members.iter().map(|&host| site.file(host));
+        let has_device = files().any(File::has_device);
+        let has_just_started = members.is_subset(&self.just_started);
+        let lacks_new_majority = |new: &File| !wins(new, members, has_device);
+        let waits = |file: &File| file.has(Feature::WaitForAll) && !file.hosts().is_subset(members);
+        let has_kept_quorum = files()
+            .chain([old])
+            .all(|it| wins(it, &self.staying, has_device));
+        if !wins(old, members, has_device) {
+            Some(Wait::OldVoters)
+        } else if self.may_be_stored && self.new.as_ref().is_some_and(lacks_new_majority) {
+            Some(Wait::NewVoters)
+        } else if has_just_started && old.has(Feature::TwoNode) && !old.hosts().is_subset(members) {
+            Some(Wait::OtherOfPair)
+        } else if !has_kept_quorum && files().all(waits) {
+            Some(Wait::ForAll)
+        } else if has_just_started
+            && !files().any(|it| 2 * votes(it, members, has_device) > it.votes())
+        {
+            Some(Wait::JustStarted)
+        } else {
+            self.awaits_reload(members).then_some(Wait::NotApplied)
+        }
+    }
+}
+
+/// Whether the members have quorum if the hosts of this file are the voters.
+fn wins(file: &File, members: &Hosts, has_device: bool) -> bool {
+    let has_lowest = file.hosts().first().is_some_and(|it| members.contains(it));
+    let wins_tie = file.has(Feature::TwoNode) || file.has(Feature::AutoTieBreaker) && has_lowest;
+    2 * votes(file, members, has_device) + u32::from(wins_tie) > file.votes()
+}
+
+fn votes(file: &File, members: &Hosts, has_device: bool) -> u32 {
+    let device = if has_device { file.device_votes() } else { 0 };
+    file.votes_of(members) + device
+}
+
+/// The rings that have formed in one cluster, and whether each has quorum.
+pub(super) type Rings = BTreeMap<Hosts, bool>;
+
+/// The hosts that have quorum.
+pub(super) fn quorate(rings: &Rings) -> Hosts {
+    let quorate = rings.iter().filter(|(_, is_quorate)| **is_quorate);
+    quorate.flat_map(|(members, _)| members).copied().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_majority_or_partner_is_an_excuse() {
+        for (old, new, members, expected) in [
+            ("abc", "ab two_node", "ab", None),
+            ("abcd wait_for_all", "abc wait_for_all", "abc", None),
+            ("abc", "abc wait_for_all", "ab", None),
+            ("abc", "a", "a", Some(Wait::OldVoters)),
+            ("abc votes=113", "abc", "ab", Some(Wait::OldVoters)),
+            ("ab two_node", "a", "a", Some(Wait::OtherOfPair)),
+        ] {
+            let all = old.split(' ').next().expect("hosts");
+            let script = format!("setup {old}, start {all}; copy a {new}, stop a, start a");
+            let (mut site, mut rollout) = (Site::default(), Rollout::default());
+            for step in Script::parse(&script).steps() {
+                site.apply(step);
+                rollout.apply(step, &site);
+            }
+            let found = rollout.reason_for(&hosts(members), &site);
+            assert_eq!(found, expected, "{old} becomes {new}");
+        }
+    }
+}
