@@ -17,11 +17,18 @@ use crate::{
 pub fn waiting(state: &VoteState, file: &VoterSet) -> Option<Obstacle> {
     let tally = state.tally();
     let is_quorate = state.verdict().is_quorate();
+    // With corosync, a member that has quorum by its own file passes that on to the others.
+    let is_expected = || {
+        tally
+            .members
+            .files()
+            .any(|it| corosync_has_quorum(&tally, it))
+    };
     match state.verdict().reason {
         Reason::Bootstrap { .. } => return Some(Obstacle::Bootstrap),
         Reason::JustStarted => return Some(Obstacle::JustStarted),
         // An administrator who knows corosync expects quorum here, and needs to be told what to do.
-        _ if !is_quorate && corosync_has_quorum(&tally, file) => return Some(Obstacle::NoQuorum),
+        _ if !is_quorate && is_expected() => return Some(Obstacle::NoQuorum),
         _ => {}
     }
     let latest = state.known().latest()?;

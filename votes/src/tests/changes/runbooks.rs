@@ -564,3 +564,11 @@ fn wait_for_all_waits_while_the_file_of_each_member_asks_for_it() {
     cluster.start(&[2], &waiting);
     assert!(!cluster.ring(&[1, 2]));
 }
+
+#[test]
+fn a_member_with_the_old_file_also_says_why_a_rollout_has_no_quorum() {
+    let mut cluster = Cluster::of(&options(4));
+    cluster.start(&[2], &options(3));
+    assert!(!cluster.ring(&[1, 2]));
+    assert_eq!(cluster.nodes[&1].waiting(), Some(Obstacle::NoQuorum));
+}
