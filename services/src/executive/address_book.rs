@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
-    Instant, NodeId,
+    Instant, Member, NodeId,
     links::{Addresses, DatagramError, LinkAddress, LinkId, Links, PeerSettings},
+    ring::Ring,
 };
 
 use crate::node::settings::ExecutiveSettings;
@@ -115,9 +116,23 @@ impl AddressBook {
 
     /// Why `next` must not be applied: a connected peer would keep none of its connected links. A
     /// link is kept if the addresses and ports of both its ends stay. A peer that `next` removes
-    /// needs none.
-    pub(super) fn objection(&self, next: &ExecutiveSettings, links: &Links) -> Option<String> {
-        let listed = next.nodes();
+    /// needs none. Nor does one that has stopped, whose links count as connected until they time out.
+    pub(super) fn objection(
+        &self,
+        next: &ExecutiveSettings,
+        links: &Links,
+        ring: &Ring,
+    ) -> Option<String> {
+        let mut listed = next.nodes();
+        for peer in links.peers() {
+            let node = peer.node;
+            if peer
+                .session
+                .is_some_and(|boot| ring.has_departed(Member { node, boot }))
+            {
+                listed.remove(&node);
+            }
+        }
         let mut connected = BTreeSet::new();
         let mut kept = BTreeSet::new();
         for status in links.links().filter(|status| status.is_connected) {
