@@ -2,7 +2,7 @@
 //! test, so many tests need no assertion of their own.
 
 use lab::{
-    proxmox::Testbed,
+    proxmox::{Setup, Testbed},
     sandbox::{Need, Test},
 };
 
@@ -15,6 +15,7 @@ pub(crate) mod hung;
 mod large;
 mod loss;
 mod manual;
+mod recovery;
 mod takeover;
 mod unit;
 mod writes;
@@ -30,11 +31,22 @@ pub(crate) fn tests() -> Vec<Test> {
         hung::tests(),
         takeover::tests(),
         unit::tests(),
+        recovery::tests(),
         writes::tests(),
         loss::tests(),
         large::tests(),
     ]
     .concat()
+}
+
+/// A cluster in which only the test writes, also after a reboot.
+fn idle_cluster(setup: Setup) -> Testbed {
+    let mut bed = Testbed::start(setup);
+    for node in bed.nodes() {
+        bed.mark_faulty(node);
+        bed.run(node, "systemctl disable --now writer");
+    }
+    bed
 }
 
 /// Waits until each healthy node has renewed its HA lock, which restarts its watchdog. Checks that

@@ -16,7 +16,7 @@ use lab::{
     system_tests,
 };
 
-use super::MACHINES;
+use super::{MACHINES, idle_cluster};
 use crate::rounds::{self, DISKS, command_for, setting, time_of_day};
 
 pub(super) fn tests() -> Vec<Test> {
@@ -34,9 +34,6 @@ pub(super) fn tests() -> Vec<Test> {
         [MACHINES, DISKS] an_outdated_pmxcfs_never_writes_alone,
         [MACHINES, DISKS] a_writer_that_is_cut_off_loses_no_write,
         [MACHINES] a_minority_of_five_nodes_undoes_no_lock,
-        [MACHINES] unacknowledged_writes_undo_no_later_lock,
-        [MACHINES] a_return_that_was_not_stored_loses_no_write,
-        [MACHINES] local_edits_win_only_if_they_are_far_ahead,
         [MACHINES] pmxcfs_rejoins_after_a_stall_of_its_daemon,
     ]
 }
@@ -132,101 +129,16 @@ fn pmxcfs_rejoins_after_a_stall_of_its_daemon() {
 
 /// Of node 4's last writes, only node 5 gets any. The majority then makes a single one.
 fn a_minority_of_five_nodes_undoes_no_lock() {
-    let mut bed = idle_cluster(5);
+    let mut bed = idle_cluster(Setup::new(5));
     for trial in 0..3 {
-        lock_after_burst(&mut bed, trial, 4, &[1, 2, 3], |bed| {
-            bed.await_condition(1, "corosync-quorumtool -s | grep 'Nodes: *3$'");
-        });
+        lock_after_burst(&mut bed, trial, 4, &[1, 2, 3]);
     }
 }
 
-/// Only node 1 stores the last writes of node 3 before the switch fails. Its port returns last.
-fn unacknowledged_writes_undo_no_later_lock() {
-    let mut bed = idle_cluster(3);
-    for trial in 0..3 {
-        lock_after_burst(&mut bed, trial, 3, &[2], |bed| {
-            bed.machines.network().cut(&[1], &[3]);
-            for node in bed.nodes() {
-                bed.await_condition(node, "corosync-quorumtool -s | grep 'Nodes: *1$'");
-            }
-            if trial == 1 {
-                bed.run(1, "systemctl restart corosync");
-            }
-            bed.machines.network().reconnect(&[2, 3]);
-        });
-    }
-    bed.run(
-        1,
-        "journalctl --unit corosync | grep 'their database will replace this one'",
-    );
-}
-
-/// Node 1 returns while node 2 is away, and cannot store that. It restarts, and meets only node 2.
-fn a_return_that_was_not_stored_loses_no_write() {
-    const STOP: &str = "systemctl stop pve-cluster corosync";
-    const START: &str = "systemctl start corosync pve-cluster";
-    let mut bed = idle_cluster(3);
-    bed.run(1, STOP);
-    bed.await_condition(2, "mkdir /etc/pve/priv/first");
-    bed.run(2, STOP);
-    // The daemon can then no longer replace its record.
-    bed.run(1, "mkdir /var/lib/corosync/.votes.new");
-    bed.run(1, START);
-    bed.await_condition(1, "mkdir /etc/pve/priv/second");
-    bed.run(1, STOP);
-    bed.run(3, STOP);
-    bed.run(1, "rmdir /var/lib/corosync/.votes.new");
-    bed.run(1, START);
-    bed.run(2, START);
-    for node in [1, 2] {
-        bed.await_condition(node, "timeout 5 touch /etc/pve/nudges/0");
-        bed.run(node, "ls /etc/pve/priv/first /etc/pve/priv/second");
-    }
-}
-
-/// The price of that rule, and its limit: see decision 0032.
-fn local_edits_win_only_if_they_are_far_ahead() {
-    let mut bed = idle_cluster(3);
-    for (edits, winner) in [(20, "cluster"), (150, "local")] {
-        let parent = format!("/etc/pve/priv/edits-{edits}");
-        bed.run(3, &format!("mkdir {parent}"));
-        bed.run(3, "systemctl stop pve-cluster");
-        bed.run(3, "systemd-run --collect --unit=local-pmxcfs pmxcfs -f -l");
-        bed.await_condition(3, &format!("mkdir {parent}/local"));
-        bed.run(3, &format!("cd {parent}/local && mkdir $(seq {edits})"));
-        // The times of writes are compared in whole seconds.
-        bed.observe(Duration::from_secs(1));
-        bed.await_condition(1, &format!("mkdir {parent}/cluster"));
-        bed.run(
-            3,
-            "systemctl stop local-pmxcfs && systemctl start pve-cluster",
-        );
-        for node in [3, 2, 1] {
-            bed.await_condition(node, "timeout 5 touch /etc/pve/nudges/0");
-            bed.run(node, &format!("ls {parent}/{winner}"));
-        }
-    }
-}
-
-fn idle_cluster(nodes: NodeNumber) -> Testbed {
-    let mut bed = Testbed::start(Setup::new(nodes));
-    for node in bed.nodes() {
-        bed.mark_faulty(node);
-        bed.run(node, "systemctl stop writer");
-    }
-    bed
-}
-
-/// `writer` begins four writes that do not reach the `deaf` nodes, which are then cut off. After
-/// `meanwhile`, the first of those takes a lock. All nodes must have it when the network has healed.
-/// In trial 2, all daemons restart before that.
-fn lock_after_burst(
-    bed: &mut Testbed,
-    trial: u32,
-    writer: NodeNumber,
-    deaf: &[NodeNumber],
-    meanwhile: impl FnOnce(&mut Testbed),
-) {
+/// `writer` begins four writes that do not reach the `deaf` nodes, which are then cut off. The first
+/// of those takes a lock. All nodes must have it when the network has healed. In trial 2, all daemons
+/// restart before that.
+fn lock_after_burst(bed: &mut Testbed, trial: u32, writer: NodeNumber, deaf: &[NodeNumber]) {
     let directories = format!("$(seq -f /etc/pve/priv/{trial}-%g 4)");
     bed.run(writer, &format!("mkdir {directories}"));
     // The token still passes. The ring needs longer than this to find another way for the writes.
@@ -239,7 +151,8 @@ fn lock_after_burst(
     others.retain(|node| !deaf.contains(node));
     bed.machines.network().cut(&others, deaf);
     filter(bed, deaf, "delete table ip narrow");
-    meanwhile(bed);
+    let has_split = format!("corosync-quorumtool -s | grep 'Nodes: *{}$'", deaf.len());
+    bed.await_condition(deaf[0], &has_split);
     let lock = format!("/etc/pve/priv/lock/trial-{trial}");
     bed.await_condition(deaf[0], &format!("mkdir {lock}"));
     if trial == 2 {
