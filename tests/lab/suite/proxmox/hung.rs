@@ -1,12 +1,12 @@
-//! A pmxcfs that is frozen or stopped, while its daemon runs.
+//! A pmxcfs that is frozen, slow or stopped, while its daemon runs.
 
 use std::time::Duration;
 
 use corosync_client::admin::Remedy;
 use lab::{
-    Flavour, NodeNumber,
+    Flavour, NodeNumber, compile,
     proxmox::{Setup, Testbed},
-    sandbox::Test,
+    sandbox::{Need, Test},
     system_tests,
 };
 
@@ -17,6 +17,7 @@ pub(super) fn tests() -> Vec<Test> {
     system_tests![
         [MACHINES] a_hung_disk_resets_no_other_node,
         [MACHINES] a_frozen_pmxcfs_costs_only_its_own_node,
+        [MACHINES, Need::CCompiler] a_slow_pmxcfs_costs_only_its_own_node,
         [MACHINES] stalls_of_pmxcfs_lose_no_write,
         [MACHINES] doctor_names_a_frozen_pmxcfs_and_its_advice_frees_the_others,
         [MACHINES] no_command_hangs_or_does_harm_while_a_pmxcfs_is_sick,
@@ -49,6 +50,36 @@ fn a_frozen_pmxcfs_costs_only_its_own_node() {
     });
     assert!(bed.is_down(3));
     bed.recover();
+}
+
+/// Node 3 stores two writes a second, and falls behind until it needs a minute to catch up. The gap
+/// includes its return, because it is still slow then.
+fn a_slow_pmxcfs_costs_only_its_own_node() {
+    let mut bed = Testbed::start(Setup::new(3));
+    bed.tolerate_outages();
+    let library = compile("slow_database", &["-shared", "-fPIC"]);
+    bed.machines.copy(&library, 3, "/opt/slow_database.so");
+    bed.mark_faulty(3);
+    bed.run(3, PRELOAD_SLOW_DATABASE);
+    bed.recover();
+
+    bed.mark_faulty(3);
+    bed.run(3, "touch /run/slow-database");
+    bed.observe(Duration::from_secs(15));
+    // The real pmxcfs can take 10 s to stop, and its own node cannot write meanwhile.
+    bed.mark_faulty(2);
+    bed.take_longest_gap();
+    bed.run(2, "systemctl restart pve-cluster");
+    bed.await_health();
+    bed.observe(2 * LONG_STALL);
+    bed.await_health();
+    let gap = bed.take_longest_gap();
+    println!("gap beside a slow pmxcfs: {gap:.1?}");
+    bed.run(3, "rm /run/slow-database");
+    bed.recover();
+
+    assert!(gap > Duration::from_secs(5), "node 3 has not been slow");
+    assert!(gap <= Duration::from_secs(25) || Flavour::under_test() == Flavour::Debian);
 }
 
 /// The restart changes the group, so all writes wait until the hung pmxcfs is disconnected.
@@ -167,6 +198,12 @@ fn freeze(bed: &mut Testbed, node: NodeNumber) {
 const LONG_STALL: Duration = Duration::from_secs(25);
 
 const HAS_HUNG_CLIENT: &str = r#"corosyncctl status --json | grep '"cause": *"client_hung"'"#;
+
+const PRELOAD_SLOW_DATABASE: &str = r"
+    printf '[Service]\nEnvironment=LD_PRELOAD=/opt/slow_database.so\n' |
+    install -D -m 644 /dev/stdin /etc/systemd/system/pve-cluster.service.d/slow.conf &&
+    systemctl daemon-reload && systemctl restart pve-cluster
+";
 
 /// pmxcfs reads no message while it waits for this tool.
 const SLOW_DOWN_NEXT_RELOAD: &str = r#"
