@@ -74,23 +74,28 @@ pub enum FaultKind {
 }
 
 impl Round {
-    /// Draws one fault, or two that overlap, for nodes 1 to `nodes`. Most lengths are near one of
-    /// the `timeouts`, where the end of a fault races with the reaction to it.
+    /// Draws up to four faults for nodes 1 to `nodes`. Each begins before the previous one ends. Most
+    /// lengths are near one of the `timeouts`, where the end of a fault races with the reaction to it.
     #[must_use]
     pub fn draw(seed: u64, nodes: NodeNumber, timeouts: &[Duration]) -> Self {
         let mut rng = Rng::with_seed(seed);
-        let mut first = TimedFault::draw(&mut rng, nodes, timeouts);
-        if rng.u8(..4) == 0 {
-            return Self(vec![first]);
+        let count = rng.choice([1, 2, 2, 3, 3, 4, 4]).expect("there are counts");
+        let mut faults = vec![TimedFault::draw(&mut rng, nodes, timeouts)];
+        for index in 1..count {
+            let mut next = TimedFault::draw(&mut rng, nodes, timeouts);
+            let previous = &mut faults[index - 1];
+            // A fault that moves on, as with a flapping switch, leaves the nodes no time to meet.
+            let share = if rng.u8(..4) == 0 { 0.99 } else { rng.f64() };
+            let delay = in_tenths(previous.length.mul_f64(share));
+            next.start = previous.start + delay;
+            // Some timers start only with the next fault: a hung application matters from the next
+            // membership change on.
+            if rng.u8(..4) == 0 {
+                previous.length += delay;
+            }
+            faults.push(next);
         }
-        let mut second = TimedFault::draw(&mut rng, nodes, timeouts);
-        second.start = in_tenths(first.length.mul_f64(rng.f64()));
-        // Some timers start only with the second fault: a hung application matters from the next
-        // membership change on.
-        if rng.u8(..4) == 0 {
-            first.length += second.start;
-        }
-        Self(vec![first, second])
+        Self(faults)
     }
 
     /// Draws a pause of all nodes, as when their shared storage stalls. They resume one by one,
@@ -253,7 +258,9 @@ mod tests {
         let timeouts = [3125, 15_000].map(Duration::from_millis);
         for seed in 0..1000 {
             let round = Round::draw(seed, 5, &timeouts);
-            assert!(round.0.iter().all(|it| it.start < round.0[0].length));
+            for pair in round.0.windows(2) {
+                assert!(pair[1].start < pair[0].start + pair[0].length, "{round}");
+            }
             assert_eq!(round.to_string().parse(), Ok(round));
         }
     }
