@@ -126,8 +126,8 @@ impl TimedFault {
         match self.kind {
             FaultKind::Solo => Vec::new(),
             FaultKind::DeadSwitch => (1..=nodes).collect(),
-            // Either node of a pair may lose.
-            FaultKind::Split if nodes == 2 => vec![1, 2],
+            // Either half may lose.
+            FaultKind::Split if nodes.is_multiple_of(2) => (1..=nodes).collect(),
             FaultKind::Split => self.smaller_side(nodes),
             _ => vec![self.node],
         }

@@ -239,7 +239,7 @@ impl Testbed {
         self.await_return(&all);
     }
 
-    /// Makes the last machine the arbiter of two nodes, and waits for its vote.
+    /// Makes the last machine the arbiter, and waits for its vote.
     pub fn add_arbiter(&mut self) {
         let machine = *self.machines.numbers().last().expect("there is a spare");
         let address = Network::address(machine);
@@ -247,16 +247,16 @@ impl Testbed {
         let add =
             format!("corosyncctl arbiter add {address} | ssh {address} corosync-arbiter join");
         self.run(1, &accepting_host_key(machine, &add));
-        self.await_third_vote();
+        self.await_device_vote();
     }
 
-    /// Runs corosync-qnetd for two nodes on the last machine, and waits for its vote.
+    /// Runs corosync-qnetd on the last machine, and waits for its vote.
     pub fn add_qdevice(&mut self) {
         let machine = *self.machines.numbers().last().expect("there is a spare");
         self.run(machine, START_QNETD);
         let setup = format!("pvecm qdevice setup {}", Network::address(machine));
         self.run(1, &accepting_host_key(machine, &setup));
-        self.await_third_vote();
+        self.await_device_vote();
     }
 
     /// Stops watching a node that is no longer a member.
@@ -378,9 +378,11 @@ impl Testbed {
         assert!(is_reached, "not reached in {:?}: {what}", self.patience);
     }
 
-    fn await_third_vote(&mut self) {
+    fn await_device_vote(&mut self) {
+        let votes = self.members.len() + 1;
+        let has_votes = format!("corosync-quorumtool -si | grep 'Total votes: *{votes}$'");
         for node in self.nodes() {
-            self.await_condition(node, "corosync-quorumtool -si | grep 'Total votes: *3$'");
+            self.await_condition(node, &has_votes);
         }
     }
 

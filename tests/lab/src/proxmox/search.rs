@@ -40,6 +40,8 @@ pub enum ClusterShape {
     Qdevice,
     /// Two nodes and an arbiter.
     Arbiter,
+    /// Four nodes and corosync-qnetd.
+    Four,
 }
 
 /// A cluster that goes through one round after the other.
@@ -62,13 +64,20 @@ struct AgreedFiles {
 
 impl ClusterShape {
     /// All shapes.
-    pub const ALL: [Self; 4] = [Self::Three, Self::Five, Self::Qdevice, Self::Arbiter];
+    pub const ALL: [Self; 5] = [
+        Self::Three,
+        Self::Four,
+        Self::Five,
+        Self::Qdevice,
+        Self::Arbiter,
+    ];
 
     /// Its name on the command line.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Three => "three",
+            Self::Four => "four",
             Self::Five => "five",
             Self::Qdevice => "qdevice",
             Self::Arbiter => "arbiter",
@@ -78,9 +87,14 @@ impl ClusterShape {
     fn nodes(self) -> NodeNumber {
         match self {
             Self::Three => 3,
+            Self::Four => 4,
             Self::Five => 5,
             Self::Qdevice | Self::Arbiter => 2,
         }
+    }
+
+    fn has_device(self) -> bool {
+        self.nodes().is_multiple_of(2)
     }
 }
 
@@ -90,7 +104,7 @@ impl WriteSearch {
     pub fn start(flavour: Flavour, shape: ClusterShape) -> Self {
         let mut bed = Testbed::start(Setup {
             flavour,
-            spares: NodeNumber::from(shape.nodes() == 2),
+            spares: NodeNumber::from(shape.has_device()),
             has_state_disks: true,
             takes_locks: true,
             write_interval: WRITE_INTERVAL,
@@ -98,7 +112,7 @@ impl WriteSearch {
         });
         bed.machines.network().split_batches();
         match shape {
-            ClusterShape::Qdevice => bed.add_qdevice(),
+            ClusterShape::Qdevice | ClusterShape::Four => bed.add_qdevice(),
             ClusterShape::Arbiter => bed.add_arbiter(),
             ClusterShape::Three | ClusterShape::Five => {}
         }
@@ -144,9 +158,9 @@ impl WriteSearch {
         let repair = Instant::now();
         self.await_progress()?;
         let recovery = repair.elapsed();
-        if self.shape.nodes() == 2 {
+        if self.shape.has_device() {
             // Without it, the next round would begin with a fault that nobody has drawn.
-            self.bed.await_third_vote();
+            self.bed.await_device_vote();
         }
         let files = self.await_agreement()?;
         let healthy_gap = self.bed.take_longest_gap();
@@ -270,7 +284,7 @@ fn timeouts(bed: &Testbed, shape: ClusterShape) -> Vec<Duration> {
     let of_daemon @ [token, ..] = daemon_timeouts(&bed.machines);
     let mut timeouts = of_daemon.to_vec();
     timeouts.extend([PMXCFS_RECONNECT, PMXCFS_DISCONNECT]);
-    if shape == ClusterShape::Qdevice {
+    if matches!(shape, ClusterShape::Qdevice | ClusterShape::Four) {
         timeouts.push(QDEVICE_TIMEOUT + token);
     }
     timeouts

@@ -25,6 +25,7 @@ pub(super) fn tests() -> Vec<Test> {
     }
     system_tests![
         [MACHINES, DISKS] random_faults_of_three_nodes_lose_no_write,
+        [MACHINES, DISKS] random_faults_with_four_nodes_and_a_qdevice_lose_no_write,
         [MACHINES, DISKS] random_faults_of_five_nodes_lose_no_write,
         [MACHINES, DISKS] random_faults_with_a_qdevice_lose_no_write,
         [MACHINES, DISKS] an_old_vote_of_a_qdevice_allows_no_write,
@@ -40,6 +41,10 @@ pub(super) fn tests() -> Vec<Test> {
 
 fn random_faults_of_three_nodes_lose_no_write() {
     search(Flavour::under_test(), ClusterShape::Three);
+}
+
+fn random_faults_with_four_nodes_and_a_qdevice_lose_no_write() {
+    search(Flavour::under_test(), ClusterShape::Four);
 }
 
 fn random_faults_of_five_nodes_lose_no_write() {

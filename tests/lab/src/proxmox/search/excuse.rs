@@ -15,7 +15,7 @@ pub enum Excuse {
     /// The writer failed, and a quorum of the others had not stored the write: at least one crashed
     /// or hung while it was sent, and the rest were away.
     NeverStored,
-    /// The nodes of a pair wrote alone, one after the other, and did not meet in between.
+    /// Two halves wrote with the vote of the device, one after the other, and did not meet in between.
     QuorumInTurn,
 }
 
@@ -30,7 +30,7 @@ pub(super) struct RoundHistory {
 
 impl RoundHistory {
     pub(super) fn excuse(&self, lost: &AcknowledgedWrite) -> Option<Excuse> {
-        if self.nodes == 2 && self.was_written_in_turn(lost) {
+        if halves(self.nodes).any(|half| self.was_written_in_turn(lost, half)) {
             return Some(Excuse::QuorumInTurn);
         }
         self.was_never_stored(lost).then_some(Excuse::NeverStored)
@@ -66,45 +66,54 @@ impl RoundHistory {
                 away += 1;
             }
         }
-        // One node of a pair has quorum with the third vote.
-        let quorum = if self.nodes == 2 {
-            1
-        } else {
-            self.nodes / 2 + 1
-        };
+        // An even cluster has a device, with which half of the nodes have quorum.
+        let quorum = self.nodes.div_ceil(2);
         interrupted > 0 && interrupted + away >= quorum
     }
 
     /// At the merge, pmxcfs keeps the longer of two turns, so the write may belong to either.
-    fn was_written_in_turn(&self, lost: &AcknowledgedWrite) -> bool {
+    fn was_written_in_turn(&self, lost: &AcknowledgedWrite, half: &[NodeNumber]) -> bool {
+        let side = |write: &AcknowledgedWrite| half.contains(&write.node);
         let writes: Vec<_> = self
             .writes
             .iter()
             .filter(|write| !write.is_lock())
             .collect();
         let turns: Vec<_> = writes
-            .chunk_by(|one, other| one.node == other.node)
+            .chunk_by(|one, other| side(one) == side(other))
             .collect();
         turns.windows(2).any(|pair| {
             let [first, second] = [pair[0], pair[1]];
             let start_ns = first[0].end_ns.saturating_sub(MARGIN_NS);
             let end_ns = second[second.len() - 1].end_ns + MARGIN_NS;
+            if !(start_ns..end_ns).contains(&lost.end_ns) {
+                return false;
+            }
             let mut earlier = writes.iter().filter(|it| it.end_ns < second[0].end_ns);
-            let last_of_other = earlier.rfind(|it| it.node == second[0].node);
+            let last_of_other = earlier.rfind(|it| side(it) == side(second[0]));
             let silent_since = last_of_other.map_or(self.start_ns, |it| it.end_ns);
             let was_alone = silent_since + ALONE_NS < first[first.len() - 1].end_ns;
-            (first.len() >= TURN_WRITES_MIN || was_alone)
-                && (start_ns..end_ns).contains(&lost.end_ns)
-                && self.is_handover(first[first.len() - 1], second[0])
+            (first.len() >= TURN_WRITES_MIN * half.len().pow(2) || was_alone)
+                && self.is_handover(first[first.len() - 1], second[0], half)
         })
     }
 
-    /// Whether one fault had left the node of `last` alone, and another one then ended its turn.
-    fn is_handover(&self, last: &AcknowledgedWrite, next: &AcknowledgedWrite) -> bool {
+    /// Whether one fault had left the half of `last` alone, and another one then ended its turn.
+    fn is_handover(
+        &self,
+        last: &AcknowledgedWrite,
+        next: &AcknowledgedWrite,
+        half: &[NodeNumber],
+    ) -> bool {
+        let faults_beside = |writer: NodeNumber| {
+            (1..=self.nodes)
+                .filter(move |node| half.contains(node) == half.contains(&writer))
+                .flat_map(|node| self.faults_of(node))
+        };
         let ends_turn =
             |span: &FaultSpan| span.start_ns < next.end_ns && span.end_ns > last.start_ns;
-        self.faults_of(next.node).any(|earlier| {
-            let mut later = self.faults_of(last.node).filter(|&span| span != earlier);
+        faults_beside(next.node).any(|earlier| {
+            let mut later = faults_beside(last.node).filter(|&span| span != earlier);
             earlier.start_ns < last.start_ns && later.any(ends_turn)
         })
     }
@@ -114,6 +123,14 @@ impl RoundHistory {
             .iter()
             .filter(move |span| span.fault.victims(self.nodes).contains(&node))
     }
+}
+
+/// Each way to split a cluster of two or four in halves, as the half that has node 1.
+fn halves(nodes: NodeNumber) -> impl Iterator<Item = &'static [NodeNumber]> {
+    let halves: [&[NodeNumber]; 4] = [&[1], &[1, 2], &[1, 3], &[1, 4]];
+    halves
+        .into_iter()
+        .filter(move |half| 2 * half.len() == usize::from(nodes))
 }
 
 /// Whether the fault can have come between the arrival of a write on its node, and the database.
@@ -139,9 +156,10 @@ fn is_away(span: &FaultSpan, write: &AcknowledgedWrite) -> bool {
 
 /// How long a busy host may take to store a write, or to report a fault.
 const MARGIN_NS: u64 = 1_000_000_000;
-/// While both nodes write, one may by chance get two acknowledgements in a row.
+/// While both nodes of a pair write, one may by chance get two acknowledgements in a row. Larger
+/// halves get longer runs.
 const TURN_WRITES_MIN: usize = 3;
-/// A shorter turn counts if the other node has written nothing for about as long as an eviction takes.
+/// A shorter turn counts if the other half has written nothing for about as long as an eviction takes.
 const ALONE_NS: u64 = 5_000_000_000;
 
 #[cfg(test)]
@@ -165,12 +183,22 @@ mod tests {
     }
 
     #[test]
-    fn turns_need_a_pair_and_two_faults() {
+    fn turns_need_halves_and_two_faults() {
         let writes = [(1, 1), (1, 2), (1, 3), (2, 15)];
         let faults = "restart:2:9:0 cut:1:20:4";
         assert_eq!(excuse(2, faults, &writes), Some(Excuse::QuorumInTurn));
         assert_eq!(excuse(3, faults, &writes), None);
         assert_eq!(excuse(2, "split:1:20:0", &writes), None);
+    }
+
+    #[test]
+    fn four_nodes_write_in_turn_only_if_no_node_is_on_both_sides() {
+        let faults = "split:1:40:0 restart:1:5:15";
+        let in_turn = [(1, 8), (2, 9), (1, 14), (3, 25), (4, 26)];
+        assert_eq!(excuse(4, faults, &in_turn), Some(Excuse::QuorumInTurn));
+        assert_eq!(excuse(4, "split:1:40:0", &in_turn), None);
+        let three_write = [(1, 1), (2, 2), (3, 3), (1, 4), (4, 5)];
+        assert_eq!(excuse(4, faults, &three_write), None);
     }
 
     #[test]
