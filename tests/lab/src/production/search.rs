@@ -20,7 +20,7 @@ use fastrand::Rng;
 use self::play::Play;
 pub use self::{
     cluster::ClusterKind,
-    outcome::{Breach, RoundOutcome},
+    outcome::{Breach, Excuse, Overlap, RoundOutcome},
 };
 use super::{Fencing, Testbed};
 use crate::{
@@ -73,7 +73,10 @@ impl FencingSearch {
         let setup = self.testbed.setup;
         let nodes = setup.node_count();
         // Otherwise all clusters would get the same kinds of faults.
-        let salt = 64 * setup.tuning as u64 + 8 * setup.fencing as u64 + setup.topology as u64;
+        let salt = 128 * u64::from(setup.nodes_per_half - 1)
+            + 64 * setup.tuning as u64
+            + 8 * setup.fencing as u64
+            + setup.topology as u64;
         let mut rng = Rng::with_seed(seed ^ (salt << 56));
 
         let [_, eviction, after_eviction] = self.daemon_timeouts;

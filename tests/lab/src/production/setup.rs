@@ -18,6 +18,8 @@ pub struct Setup {
     pub fencing: Fencing,
     /// Who has votes.
     pub topology: Topology,
+    /// With corosync-qnetd or an arbiter, the cluster has twice this number of nodes.
+    pub nodes_per_half: NodeNumber,
     /// A further line for the section `totem` of `corosync.conf`.
     pub totem: &'static str,
     /// How long the fence agent needs to switch the power off.
@@ -75,9 +77,9 @@ pub enum Topology {
     FiveNodes,
     /// Two nodes with `two_node`.
     TwoNode,
-    /// Two nodes and corosync-qnetd.
+    /// Two halves and corosync-qnetd.
     Qdevice,
-    /// Two nodes and an arbiter.
+    /// Two halves and an arbiter.
     Arbiter,
 }
 
@@ -89,6 +91,7 @@ impl Setup {
             flavour: Flavour::Ours,
             fencing,
             topology,
+            nodes_per_half: 1,
             totem: "",
             agent_seconds: 1,
             links: 1,
@@ -106,7 +109,8 @@ impl Setup {
 
     pub(super) fn node_count(self) -> NodeNumber {
         match self.topology {
-            Topology::TwoNode | Topology::Qdevice | Topology::Arbiter => 2,
+            Topology::TwoNode => 2,
+            Topology::Qdevice | Topology::Arbiter => 2 * self.nodes_per_half,
             Topology::ThreeNodes => 3,
             Topology::FiveNodes => 5,
         }
@@ -168,22 +172,23 @@ impl Setup {
         } else if self.flavour == Flavour::Ours {
             machines.run_on(&all, "corosync-select corosync-rs");
         }
+        let spare = self.node_count() + 1;
         match self.topology {
             Topology::ThreeNodes | Topology::FiveNodes | Topology::TwoNode => {}
             Topology::Qdevice => {
                 machines.run(
-                    3,
+                    spare,
                     "mkdir -p /run/corosync-qnetd && systemd-run corosync-qnetd -f -s off",
                 );
                 machines.run_on(&nodes, "systemctl enable corosync-qdevice");
             }
             Topology::Arbiter => {
-                machines.run(3, "dpkg --install /opt/arbiter.deb");
+                machines.run(spare, "dpkg --install /opt/arbiter.deb");
                 machines.run_on(&nodes, "systemctl start corosync");
                 machines.wait_ring(&nodes);
                 machines.run(
                     1,
-                    "corosyncctl arbiter add node3 | ssh node3 corosync-arbiter join",
+                    &format!("corosyncctl arbiter add node{spare} | ssh node{spare} corosync-arbiter join"),
                 );
             }
         }
@@ -239,7 +244,7 @@ impl Setup {
                 } else {
                     ""
                 };
-                let host = Network::address(3);
+                let host = Network::address(self.node_count() + 1);
                 format!(
                     "device {{\nmodel: net\nvotes: 1\n{timeouts}net {{\nhost: {host}\ntls: off\nalgorithm: ffsplit\n}}\n}}\n"
                 )

@@ -10,7 +10,7 @@ use lab::{
     Flavour,
     production::{
         Fault,
-        search::{Breach, ClusterKind, FencingSearch, PlacedRound, RoundOutcome},
+        search::{Breach, ClusterKind, Excuse, FencingSearch, PlacedRound, RoundOutcome},
     },
     sandbox::Test,
     system_tests,
@@ -34,6 +34,8 @@ pub(super) fn tests() -> Vec<Test> {
         [MACHINES, DISKS] random_faults_under_sbd_with_a_disk_break_no_promise,
         [MACHINES, DISKS] random_faults_under_power_fencing_break_no_promise,
         [MACHINES, DISKS] random_faults_of_migrated_clusters_break_no_promise,
+        [MACHINES, DISKS] random_faults_of_four_nodes_break_no_promise,
+        [MACHINES, DISKS] only_diskless_sbd_has_two_writers_after_quorum_in_turn,
         [MACHINES, DISKS] a_common_pause_costs_no_node_under_diskless_sbd,
         [MACHINES, DISKS] a_common_pause_costs_no_node_under_sbd_with_a_disk,
         [MACHINES, DISKS] a_common_pause_costs_no_node_under_power_fencing,
@@ -70,6 +72,17 @@ fn random_faults_under_power_fencing_break_no_promise() {
 
 fn random_faults_of_migrated_clusters_break_no_promise() {
     assert_kept(&["migrated sbd three", "migrated sbd-disk two"].map(search));
+}
+
+fn random_faults_of_four_nodes_break_no_promise() {
+    assert_kept(&["sbd four arbiter", "power four qdevice"].map(search));
+}
+
+/// The limit of the guarantee, and why the guide gives a pair a fence agent or an sbd disk.
+fn only_diskless_sbd_has_two_writers_after_quorum_in_turn() {
+    let round = "db:1 cut:1:12:0 cut:2:12:11.9 cut:1:40:23.8";
+    let clusters = ["sbd arbiter", "sbd-disk arbiter", "power arbiter"];
+    assert_kept(&clusters.map(|cluster| play(cluster, &[round])));
 }
 
 fn a_common_pause_costs_no_node_under_diskless_sbd() {
@@ -256,6 +269,7 @@ struct PlayedRound {
     round: PlacedRound,
     outcome: RoundOutcome,
     breaches: Vec<Breach>,
+    excuse: Option<Excuse>,
 }
 
 impl RoundSeries {
@@ -280,13 +294,16 @@ impl RoundSeries {
         let outcome = cluster.run(&round);
         let seconds = start.elapsed().as_secs();
         let breaches = outcome.breaches(kind, &round.faults);
+        let excuse = outcome.excuse(kind);
 
         let case = format!("{kind} {round}");
         let line = format!("{time} {case:64} {seconds:3} s, {outcome}");
-        if breaches.is_empty() {
-            log(&format!("{line}: ok"));
-        } else {
-            log(&format!("{line}: BROKEN {breaches:?}"));
+        match excuse {
+            _ if !breaches.is_empty() => log(&format!("{line}: BROKEN {breaches:?}")),
+            Some(excuse) => log(&format!("{line}: EXCUSED ({excuse:?})")),
+            None => log(&format!("{line}: ok")),
+        }
+        if !breaches.is_empty() || excuse.is_some() {
             log(&format!("    repeat: {}", repeat_command(&case)));
             let suffix = format!(".{}", time.replace(':', ""));
             cluster.testbed.machines.keep_logs(&suffix);
@@ -298,6 +315,7 @@ impl RoundSeries {
             round,
             outcome: outcome.clone(),
             breaches,
+            excuse,
         });
         outcome
     }
@@ -323,11 +341,12 @@ impl RoundSeries {
         let with = |breach| self.count(|it| it.breaches.contains(&breach));
         log(&format!(
             "{kind}: {} rounds, {costly} cost a node, {} a healthy one, {} with two writers, \
-             {} without recovery",
+             {} without recovery, {} excused",
             self.played.len(),
             with(Breach::HealthyNodeLost),
             with(Breach::TwoWriters),
             with(Breach::NoRecovery),
+            self.count(|it| it.excuse.is_some()),
         ));
     }
 

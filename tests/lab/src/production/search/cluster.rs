@@ -3,18 +3,19 @@
 use std::{fmt, str::FromStr};
 
 use crate::{
-    Flavour,
+    Flavour, NodeNumber,
     production::{Fencing, Origin, Setup, Topology, Tuning},
 };
 
-/// A set-up for the search. The text form is `[corosync] [migrated] FENCING TOPOLOGY`, such as
-/// `sbd three`. A migrated cluster has Debian's settings, and any other those of the guide.
+/// A set-up for the search. The text form is `[corosync] [migrated] FENCING [four] TOPOLOGY`, such
+/// as `sbd three`. A migrated cluster has Debian's settings, and any other those of the guide.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct ClusterKind {
     /// The daemon.
     pub flavour: Flavour,
     tuning: Tuning,
     fencing: Fencing,
+    nodes_per_half: NodeNumber,
     topology: Topology,
 }
 
@@ -41,6 +42,7 @@ impl ClusterKind {
                 Origin::Guide
             },
             tuning: self.tuning,
+            nodes_per_half: self.nodes_per_half,
             // A node can return while the agent is switching it off.
             agent_seconds: 3,
             has_dependent: true,
@@ -61,6 +63,10 @@ impl ClusterKind {
                 None => Tuning::Guide,
             },
             fencing: value_of(&FENCINGS, words.next()?)?,
+            nodes_per_half: match words.next_if_eq(&"four") {
+                Some(_) => 2,
+                None => 1,
+            },
             topology: value_of(&TOPOLOGIES, words.next()?)?,
         };
         words.next().is_none().then_some(kind)
@@ -75,8 +81,11 @@ impl fmt::Display for ClusterKind {
         if self.tuning == Tuning::Defaults {
             f.write_str("migrated ")?;
         }
-        let fencing = name_of(&FENCINGS, self.fencing);
-        write!(f, "{fencing} {}", name_of(&TOPOLOGIES, self.topology))
+        write!(f, "{} ", name_of(&FENCINGS, self.fencing))?;
+        if self.nodes_per_half == 2 {
+            f.write_str("four ")?;
+        }
+        f.write_str(name_of(&TOPOLOGIES, self.topology))
     }
 }
 

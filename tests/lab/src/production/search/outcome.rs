@@ -16,12 +16,37 @@ pub struct RoundOutcome {
     pub controller: NodeNumber,
     /// The nodes that were fenced or reset, numbered as in the round. A power loss does not count.
     pub lost: BTreeSet<NodeNumber>,
-    /// Whether two processes wrote at the same time.
-    pub has_two_writers: bool,
+    /// `Some` if two processes wrote at the same time.
+    pub overlap: Option<Overlap>,
     /// Why the cluster needs an administrator.
     pub stuck: Option<String>,
     /// From the writer's last write to the first one of its successor, if it got one.
     pub margin: Option<Duration>,
+}
+
+/// Two processes have written at the same time. The nodes are numbered as in the round.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Overlap {
+    /// The node of the process that should have stopped.
+    pub old: NodeNumber,
+    /// The node of its successor.
+    pub new: NodeNumber,
+    /// The test ends it after [`Overlap::LENGTH_MAX`].
+    pub length: Duration,
+    /// Whether the successor's half has had quorum, and the other half has regained it afterwards.
+    pub had_quorum_in_turn: bool,
+}
+
+impl Overlap {
+    /// Enough for a node to reset itself when it hears of its own fencing.
+    pub const LENGTH_MAX: Duration = Duration::from_secs(5);
+}
+
+/// Why the guarantee does not cover an [`Overlap`]. Only diskless sbd has such limits.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Excuse {
+    /// Two halves had quorum in turn. That ended sbd's countdown, but not the other half's wait.
+    QuorumInTurn,
 }
 
 /// A promise that a round has broken.
@@ -40,8 +65,8 @@ pub enum Breach {
 pub(super) enum AllowedLoss {
     /// These have a fault, and the others can go on without them.
     Only(BTreeSet<NodeNumber>),
-    /// A pair is split, and neither node can tell which of them has the fault.
-    EitherNode,
+    /// Any nodes, up to this number. For example, neither half of a split can tell which has the fault.
+    AtMost(usize),
     /// The nodes without a fault have no quorum.
     All,
 }
@@ -52,11 +77,11 @@ impl RoundOutcome {
     pub fn breaches(&self, kind: ClusterKind, faults: &Round) -> Vec<Breach> {
         let is_loss_allowed = match AllowedLoss::of(kind.setup(), faults) {
             AllowedLoss::Only(victims) => self.lost.is_subset(&victims),
-            AllowedLoss::EitherNode => self.lost.len() <= 1,
+            AllowedLoss::AtMost(count) => self.lost.len() <= count,
             AllowedLoss::All => true,
         };
         let mut breaches = Vec::new();
-        if self.has_two_writers {
+        if self.overlap.is_some() && self.excuse(kind).is_none() {
             breaches.push(Breach::TwoWriters);
         }
         if !is_loss_allowed {
@@ -68,10 +93,20 @@ impl RoundOutcome {
         breaches
     }
 
+    /// `None` unless there were two writers beyond the guarantee.
+    #[must_use]
+    pub fn excuse(&self, kind: ClusterKind) -> Option<Excuse> {
+        let overlap = self.overlap?;
+        if kind.setup().fencing != Fencing::DisklessSbd {
+            return None;
+        }
+        overlap.had_quorum_in_turn.then_some(Excuse::QuorumInTurn)
+    }
+
     /// Two writers are worse than no recovery, and that is worse than any number of lost nodes.
     #[must_use]
     pub fn compare_harm(&self, other: &Self) -> Ordering {
-        let harm = |it: &Self| (it.has_two_writers, it.stuck.is_some(), it.lost.len());
+        let harm = |it: &Self| (it.overlap.is_some(), it.stuck.is_some(), it.lost.len());
         harm(self).cmp(&harm(other))
     }
 }
@@ -82,14 +117,16 @@ impl AllowedLoss {
             return Self::Only(BTreeSet::new());
         }
         let faults = || round.0.iter().copied();
-        if faults().all(|fault| splits_pair(setup, fault)) {
-            return Self::EitherNode;
+        let nodes = setup.node_count();
+        // Four nodes can be split in several ways, which together leave no half.
+        let has_one_split = nodes == 2 || round.0.len() == 1;
+        if has_one_split && faults().all(|fault| splits_in_halves(setup, fault)) {
+            return Self::AtMost(usize::from(nodes / 2));
         }
-        if faults().any(|fault| splits_pair(setup, fault)) {
-            // The other fault may hit the winner.
+        if faults().any(|fault| splits_in_halves(setup, fault)) {
+            // Another fault may hit the winner.
             return Self::All;
         }
-        let nodes = setup.node_count();
         let victims: BTreeSet<_> = faults().flat_map(|fault| fault.victims(nodes)).collect();
         if victims.len() <= usize::from(nodes / 2) {
             Self::Only(victims)
@@ -99,9 +136,9 @@ impl AllowedLoss {
     }
 }
 
-fn splits_pair(setup: Setup, fault: TimedFault) -> bool {
+fn splits_in_halves(setup: Setup, fault: TimedFault) -> bool {
     match fault.kind {
-        FaultKind::Split => setup.node_count() == 2,
+        FaultKind::Split => setup.node_count().is_multiple_of(2),
         FaultKind::Cut
         | FaultKind::Mute
         | FaultKind::Deaf
@@ -128,6 +165,12 @@ impl fmt::Display for RoundOutcome {
         if let Some(margin) = self.margin {
             write!(f, ", margin {:.1} s", margin.as_secs_f64())?;
         }
+        if let Some(Overlap {
+            old, new, length, ..
+        }) = self.overlap
+        {
+            write!(f, ", nodes {old} and {new} wrote for {length:.1?}")?;
+        }
         if let Some(reason) = &self.stuck {
             write!(f, ", {reason}")?;
         }
@@ -152,6 +195,9 @@ mod tests {
             ("sbd three", "cut:1:9:0 crash:3:2:1", &[1, 2, 3], true),
             ("sbd five", "cut:1:9:0 crash:3:2:1", &[2], false),
             ("sbd arbiter", "cut:1:9:0", &[2], false),
+            ("sbd four arbiter", "split:1:9:0", &[3, 4], true),
+            ("sbd four arbiter", "split:1:9:0", &[1, 3, 4], false),
+            ("sbd four arbiter", "cut:1:9:0 crash:3:2:1", &[2], false),
             ("power two", "cut:1:9:0", &[2], true),
             ("power two", "cut:1:9:0", &[1, 2], false),
             ("power two", "stall:1:9:0", &[2], false),

@@ -3,10 +3,10 @@
 use std::{
     process::Stdio,
     thread,
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use super::{PlacedRound, RoundOutcome, outcome::AllowedLoss};
+use super::{Overlap, PlacedRound, RoundOutcome, outcome::AllowedLoss};
 use crate::{
     NodeNumber,
     faults::{FaultKind, FaultTarget, Injection, Round, TimedFault},
@@ -43,6 +43,7 @@ impl<'a> Play<'a> {
         let earlier_writers = self.testbed.disk.writers().len() - 1;
 
         self.testbed.set_stop_time(SLOW_STOP);
+        let start = SystemTime::now();
         self.inject(&round.faults);
         let result = self.recover(&AllowedLoss::of(self.testbed.setup, &round.faults));
         self.testbed.set_stop_time(Duration::ZERO);
@@ -55,7 +56,37 @@ impl<'a> Play<'a> {
         if let [old, new, ..] = self.testbed.disk.writers()[earlier_writers..] {
             self.outcome.margin = new.first_write.duration_since(old.last_write).ok();
         }
-        result
+        result?;
+        if let Some(mut overlap) = self.outcome.overlap {
+            let [old, new] = [overlap.old, overlap.new].map(|node| self.machine_of(node));
+            let evicted = self.quorum_of_half(new, "acquired|retained", start);
+            overlap.had_quorum_in_turn =
+                evicted.is_some_and(|time| self.quorum_of_half(old, "acquired", time).is_some());
+            self.outcome.overlap = Some(overlap);
+        }
+        Ok(())
+    }
+
+    /// When a machine's controller first logged such an event of quorum `after` a time, in a view
+    /// with exactly half of the nodes.
+    fn quorum_of_half(
+        &self,
+        machine: NodeNumber,
+        events: &str,
+        after: SystemTime,
+    ) -> Option<SystemTime> {
+        let nodes = self.testbed.setup.node_count();
+        if !nodes.is_multiple_of(2) {
+            return None;
+        }
+        let script = format!(
+            "grep -aE 'Quorum ({events}) .*members={}$' /var/log/pacemaker/pacemaker.log |
+             cut -d ' ' -f 1-3 | date -f - +%s%3N",
+            nodes / 2
+        );
+        let times = self.testbed.machines.run(machine, &script);
+        let parse = |line: &str| UNIX_EPOCH + Duration::from_millis(line.parse().expect("a time"));
+        times.lines().map(parse).find(|&time| time > after)
     }
 
     /// Returns when all faults have ended.
@@ -188,10 +219,19 @@ impl<'a> Play<'a> {
                     self.outcome.lost.insert(node);
                     self.last_fault = Instant::now();
                 }
-                Violation::TwoWriters(old, _) => {
-                    self.outcome.has_two_writers = true;
-                    // Nothing worse can happen, and it might never stop by itself.
-                    self.testbed.machines.cut_power(old.node);
+                Violation::TwoWriters(old, new) => {
+                    let length = old.last_write.duration_since(new.first_write);
+                    let length = length.unwrap_or_default();
+                    self.outcome.overlap = Some(Overlap {
+                        old: self.node_of(old.node),
+                        new: self.node_of(new.node),
+                        length,
+                        had_quorum_in_turn: false,
+                    });
+                    // It might never stop by itself.
+                    if length >= Overlap::LENGTH_MAX {
+                        self.testbed.machines.cut_power(old.node);
+                    }
                 }
                 Violation::ResourceStopped | Violation::NoRecovery(_) => {}
             }
