@@ -69,6 +69,10 @@ pub enum FaultKind {
     /// No process of the machine runs, but its clocks do. Meanwhile, it can get no fault of a
     /// program. Only [`Round::draw_common_pause`] draws this.
     Freeze,
+    /// This child of Pacemaker gets `SIGKILL`, and is respawned only at the fault's end.
+    ChildCrash(&'static str),
+    /// Pacemaker's scheduler gets `SIGKILL` every few seconds, on whichever node is the DC.
+    DcCrash,
     /// No fault, and never drawn: the workload of all other nodes pauses, so only this one sends.
     Solo,
 }
@@ -98,6 +102,20 @@ impl Round {
         Self(faults)
     }
 
+    /// Turns about a quarter of the faults into crashes of Pacemaker's daemons.
+    pub fn draw_pacemaker_crashes(&mut self, seed: u64) {
+        let mut rng = Rng::with_seed(seed);
+        for fault in &mut self.0 {
+            if rng.u8(..4) == 0 {
+                (fault.kind, _) = rng.choice(PACEMAKER_KINDS).expect("there are kinds");
+                // Unless the machine is overloaded, a child is respawned at once.
+                if fault.kind != FaultKind::DcCrash && rng.bool() {
+                    fault.length = Duration::ZERO;
+                }
+            }
+        }
+    }
+
     /// Draws a pause of all nodes, as when their shared storage stalls. They resume one by one,
     /// mostly within [`STAGGER`].
     #[must_use]
@@ -125,7 +143,7 @@ impl TimedFault {
     pub fn victims(self, nodes: NodeNumber) -> Vec<NodeNumber> {
         match self.kind {
             FaultKind::Solo => Vec::new(),
-            FaultKind::DeadSwitch => (1..=nodes).collect(),
+            FaultKind::DeadSwitch | FaultKind::DcCrash => (1..=nodes).collect(),
             // Either half may lose.
             FaultKind::Split if nodes.is_multiple_of(2) => (1..=nodes).collect(),
             FaultKind::Split => self.smaller_side(nodes),
@@ -153,8 +171,7 @@ impl TimedFault {
         let [name, node, length, start] = text.split(':').collect::<Vec<_>>()[..] else {
             return None;
         };
-        let mut kinds = KINDS.into_iter().chain(NOT_DRAWN);
-        let (kind, _) = kinds.find(|(_, known)| *known == name)?;
+        let (kind, _) = named_kinds().find(|(_, known)| *known == name)?;
         let seconds = |word: &str| Duration::try_from_secs_f64(word.parse().ok()?).ok();
         Some(Self {
             kind,
@@ -175,6 +192,10 @@ pub(crate) fn daemon_timeouts(machines: &Containers) -> [Duration; 3] {
     [token, eviction, eviction + token]
 }
 
+fn named_kinds() -> impl Iterator<Item = (FaultKind, &'static str)> {
+    KINDS.into_iter().chain(PACEMAKER_KINDS).chain(NOT_DRAWN)
+}
+
 fn draw_length(rng: &mut Rng, timeouts: &[Duration]) -> Duration {
     if rng.u8(..3) == 0 {
         let longest = timeouts.iter().max().expect("there is a timeout");
@@ -192,10 +213,7 @@ fn in_tenths(time: Duration) -> Duration {
 
 impl fmt::Display for TimedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let found = KINDS
-            .into_iter()
-            .chain(NOT_DRAWN)
-            .find(|(kind, _)| *kind == self.kind);
+        let found = named_kinds().find(|(kind, _)| *kind == self.kind);
         let (_, name) = found.expect("each kind has a name");
         let length = self.length.as_secs_f32();
         let start = self.start.as_secs_f32();
@@ -240,6 +258,15 @@ const KINDS: [(FaultKind, &str); 15] = [
     (FaultKind::PowerLoss, "power"),
     (FaultKind::HungDisk, "disk"),
 ];
+const PACEMAKER_KINDS: [(FaultKind, &str); 7] = [
+    (FaultKind::ChildCrash("pacemaker-attrd"), "attrd"),
+    (FaultKind::ChildCrash("pacemaker-based"), "based"),
+    (FaultKind::ChildCrash("pacemaker-controld"), "controld"),
+    (FaultKind::ChildCrash("pacemaker-execd"), "execd"),
+    (FaultKind::ChildCrash("pacemaker-fenced"), "fenced"),
+    (FaultKind::ChildCrash("pacemaker-schedulerd"), "schedulerd"),
+    (FaultKind::DcCrash, "dc"),
+];
 /// Further names in the text form.
 const NOT_DRAWN: [(FaultKind, &str); 3] = [
     (FaultKind::Freeze, "freeze"),
@@ -257,10 +284,11 @@ mod tests {
     fn the_faults_of_a_round_overlap_and_its_text_repeats_it() {
         let timeouts = [3125, 15_000].map(Duration::from_millis);
         for seed in 0..1000 {
-            let round = Round::draw(seed, 5, &timeouts);
+            let mut round = Round::draw(seed, 5, &timeouts);
             for pair in round.0.windows(2) {
                 assert!(pair[1].start < pair[0].start + pair[0].length, "{round}");
             }
+            round.draw_pacemaker_crashes(seed);
             assert_eq!(round.to_string().parse(), Ok(round));
         }
     }

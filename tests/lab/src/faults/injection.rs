@@ -121,7 +121,16 @@ impl Injection {
             | FaultKind::Split
             | FaultKind::DeadSwitch => return self.update_network(machines, Some(fault)),
             FaultKind::Solo => return self.signal_other_workloads(machines, fault.node, "STOP"),
+            FaultKind::DcCrash => return self.run_on_all(machines, START_DC_CRASHES),
             _ if !machines.is_running(fault.node) => return,
+            FaultKind::ChildCrash(name) => {
+                let kill = format!("kill -s KILL $(pidof {name}) || true");
+                if fault.length.is_zero() {
+                    kill
+                } else {
+                    format!("{}; {kill}", signal("STOP", &units))
+                }
+            }
             FaultKind::PowerLoss => return machines.cut_power(fault.node),
             FaultKind::HungDisk => return machines.set_disk_hung(fault.node, true),
             FaultKind::Freeze => return machines.set_frozen(fault.node, true),
@@ -155,6 +164,10 @@ impl Injection {
                     machines.start(&[fault.node]);
                 }
             }
+            FaultKind::DcCrash => self.run_on_all(machines, "rm -f /run/dc-crashes"),
+            FaultKind::ChildCrash(_) => {
+                run_unless_off(machines, fault.node, &signal("CONT", &units));
+            }
             FaultKind::HungDisk => machines.set_disk_hung(fault.node, false),
             FaultKind::Freeze => machines.set_frozen(fault.node, false),
             FaultKind::Stall | FaultKind::ApplicationStall | FaultKind::Pause => {
@@ -167,6 +180,12 @@ impl Injection {
             | FaultKind::ApplicationRestart => {
                 run_unless_off(machines, fault.node, &format!("unit={units}; {RELEASE}"));
             }
+        }
+    }
+
+    fn run_on_all(&self, machines: &mut Containers, script: &str) {
+        for node in 1..=self.target.nodes {
+            run_unless_off(machines, node, script);
         }
     }
 
@@ -282,6 +301,15 @@ const RELEASE: &str = "
     ! systemctl --quiet is-enabled corosync-qdevice || device=corosync-qdevice
     [ ! -L /etc/systemd/system/multi-user.target.wants/pacemaker.service ] || manager=pacemaker
     systemctl --no-block start $unit $device $manager
+";
+
+/// It runs until its file is removed. The controller exits with its scheduler, so the DC changes.
+const START_DC_CRASHES: &str = r"
+    : >/run/dc-crashes
+    systemd-run --collect sh -c 'while [ -e /run/dc-crashes ]; do
+        crmadmin --dc_lookup --timeout 1000 | grep -qw $(uname -n) && kill -s KILL $(pidof pacemaker-schedulerd)
+        sleep 2
+    done'
 ";
 
 const LOSS_PERCENT: u8 = 25;

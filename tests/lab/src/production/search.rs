@@ -87,7 +87,9 @@ impl FencingSearch {
         let faults = if rng.u8(..6) == 0 {
             Round::draw_common_pause(rng.u64(..), nodes, &[eviction, after_eviction])
         } else {
-            Round::draw(rng.u64(..), nodes, &timeouts)
+            let mut round = Round::draw(rng.u64(..), nodes, &timeouts);
+            round.draw_pacemaker_crashes(rng.u64(..));
+            round
         };
         // A second writer is likeliest if the first one has the fault.
         let writer = if rng.bool() {

@@ -294,7 +294,7 @@ impl RoundSeries {
         let outcome = cluster.run(&round);
         let seconds = start.elapsed().as_secs();
         let breaches = outcome.breaches(kind, &round.faults);
-        let excuse = outcome.excuse(kind);
+        let excuse = outcome.excuse(kind, &round.faults);
 
         let case = format!("{kind} {round}");
         let line = format!("{time} {case:64} {seconds:3} s, {outcome}");

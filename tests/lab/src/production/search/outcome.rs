@@ -47,6 +47,9 @@ impl Overlap {
 pub enum Excuse {
     /// Two halves had quorum in turn. That ended sbd's countdown, but not the other half's wait.
     QuorumInTurn,
+    /// One of Pacemaker's daemons has crashed on the old writer's node. If the others take that for
+    /// a failure of the node, sbd there need not notice it.
+    InsidePacemaker,
 }
 
 /// A promise that a round has broken.
@@ -81,7 +84,7 @@ impl RoundOutcome {
             AllowedLoss::All => true,
         };
         let mut breaches = Vec::new();
-        if self.overlap.is_some() && self.excuse(kind).is_none() {
+        if self.overlap.is_some() && self.excuse(kind, faults).is_none() {
             breaches.push(Breach::TwoWriters);
         }
         if !is_loss_allowed {
@@ -95,12 +98,19 @@ impl RoundOutcome {
 
     /// `None` unless there were two writers beyond the guarantee.
     #[must_use]
-    pub fn excuse(&self, kind: ClusterKind) -> Option<Excuse> {
+    pub fn excuse(&self, kind: ClusterKind, faults: &Round) -> Option<Excuse> {
         let overlap = self.overlap?;
         if kind.setup().fencing != Fencing::DisklessSbd {
             return None;
         }
-        overlap.had_quorum_in_turn.then_some(Excuse::QuorumInTurn)
+        if overlap.had_quorum_in_turn {
+            return Some(Excuse::QuorumInTurn);
+        }
+        let has_crashed = faults.0.iter().any(|fault| match fault.kind {
+            FaultKind::ChildCrash(_) => fault.node == overlap.old,
+            kind => kind == FaultKind::DcCrash,
+        });
+        has_crashed.then_some(Excuse::InsidePacemaker)
     }
 
     /// Two writers are worse than no recovery, and that is worse than any number of lost nodes.
@@ -118,6 +128,10 @@ impl AllowedLoss {
         }
         let faults = || round.0.iter().copied();
         let nodes = setup.node_count();
+        if faults().all(|fault| fault.kind == FaultKind::DcCrash) {
+            // Pacemaker may fence a DC that has failed, but the fault must not take one after the other.
+            return Self::AtMost(1);
+        }
         // Four nodes can be split in several ways, which together leave no half.
         let has_one_split = nodes == 2 || round.0.len() == 1;
         if has_one_split && faults().all(|fault| splits_in_halves(setup, fault)) {
@@ -187,6 +201,30 @@ mod tests {
     use super::*;
 
     #[test]
+    fn two_writers_are_excused_only_under_diskless_sbd_and_by_a_limit() {
+        use Excuse::{InsidePacemaker, QuorumInTurn};
+        for (cluster, faults, had_quorum_in_turn, excuse) in [
+            ("sbd arbiter", "cut:1:9:0", true, Some(QuorumInTurn)),
+            ("sbd arbiter", "cut:1:9:0", false, None),
+            ("sbd-disk arbiter", "cut:1:9:0", true, None),
+            ("sbd three", "controld:1:3:0", false, Some(InsidePacemaker)),
+            ("sbd three", "controld:2:3:0 cut:1:9:0", false, None),
+            ("power three", "controld:1:3:0", false, None),
+        ] {
+            let outcome = RoundOutcome {
+                overlap: Some(Overlap {
+                    old: 1,
+                    had_quorum_in_turn,
+                    ..Overlap::default()
+                }),
+                ..RoundOutcome::default()
+            };
+            let found = outcome.excuse(cluster.parse().unwrap(), &faults.parse().unwrap());
+            assert_eq!(found, excuse, "{cluster} {faults}");
+        }
+    }
+
+    #[test]
     fn a_round_may_cost_only_the_nodes_that_its_faults_justify() {
         let pause = "freeze:1:9:0 freeze:2:10:0 freeze:3:12:0";
         for (cluster, faults, lost, is_allowed) in [
@@ -194,6 +232,8 @@ mod tests {
             ("sbd three", "cut:1:9:0 crash:1:2:1", &[2], false),
             ("sbd three", "cut:1:9:0 crash:3:2:1", &[1, 2, 3], true),
             ("sbd five", "cut:1:9:0 crash:3:2:1", &[2], false),
+            ("sbd three", "controld:2:0:0", &[1], false),
+            ("sbd three", "dc:1:20:0", &[1, 2], false),
             ("sbd arbiter", "cut:1:9:0", &[2], false),
             ("sbd four arbiter", "split:1:9:0", &[3, 4], true),
             ("sbd four arbiter", "split:1:9:0", &[1, 3, 4], false),
