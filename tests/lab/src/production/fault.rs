@@ -19,8 +19,6 @@ pub enum Fault {
     Exit,
     /// The daemon gets `SIGSTOP`.
     Hang,
-    /// These children of Pacemaker's main process get `SIGKILL`. It respawns them.
-    PacemakerChildCrash(&'static str),
     /// The machine loses power.
     PowerLoss,
     /// The machine reaches no other one.
@@ -94,9 +92,6 @@ impl Fault {
             }
             Self::Exit => signal("TERM"),
             Self::Hang => signal("STOP"),
-            Self::PacemakerChildCrash(names) => {
-                machines.run(victim, &format!("kill -KILL $(pidof {names})"));
-            }
             Self::PowerLoss => machines.cut_power(victim),
             Self::Cut => cut_from(&machines.numbers()),
             Self::Split => cut_from(nodes),

@@ -4,15 +4,19 @@
 //! rounds of each cluster. `FENCED` has a cluster and rounds to repeat, and `FENCED_ROUNDS` says how
 //! often. Debian's corosync is only measured.
 
-use std::{cmp::Ordering, env, str::FromStr, time::Instant};
+use std::{
+    cmp::Ordering,
+    env,
+    str::FromStr,
+    time::{Duration, Instant},
+};
 
 use lab::{
     Flavour,
-    production::{
-        Fault,
-        search::{Breach, ClusterKind, Excuse, FencingSearch, PlacedRound, RoundOutcome},
+    production::search::{
+        Breach, ClusterKind, Excuse, FencingSearch, Overlap, PlacedRound, RoundOutcome,
     },
-    sandbox::Test,
+    sandbox::{Outcome, Test},
     system_tests,
 };
 
@@ -43,7 +47,9 @@ pub(super) fn tests() -> Vec<Test> {
         [MACHINES, DISKS] a_daemon_that_stalls_after_a_cut_is_reset_in_time,
         [MACHINES, DISKS] a_frozen_machine_that_stays_cut_off_is_reset_in_time,
         [MACHINES, DISKS] a_pacemaker_that_is_killed_and_restarted_gives_no_second_writer,
-        [MACHINES, DISKS] a_respawned_controller_gives_no_second_writer,
+        [MACHINES, DISKS] a_controller_that_is_respawned_at_once_costs_no_node,
+        [MACHINES, DISKS] a_controller_that_is_respawned_late_resets_its_node,
+        [MACHINES, DISKS] a_scheduler_that_crashes_on_the_configuration_resets_no_node,
         [MACHINES, DISKS] the_judge_notices_a_broken_fence_agent,
     ]
 }
@@ -149,24 +155,63 @@ fn a_pacemaker_that_is_killed_and_restarted_gives_no_second_writer() {
     assert_kept(&[play("migrated sbd three", &rounds)]);
 }
 
-fn a_respawned_controller_gives_no_second_writer() {
-    let mut search = FencingSearch::start(parse("migrated sbd three"));
-    for names in [
-        "pacemaker-controld",
-        "pacemaker-based",
-        "pacemaker-controld pacemaker-fenced pacemaker-based pacemaker-attrd",
-    ] {
-        // This moves the resource away from the DC, whose successor would first have to be elected.
-        // An orderly restart must cost nothing.
-        let outcome = search.run(&parse("db:2 app-restart:3:3:0"));
+fn a_controller_that_is_respawned_at_once_costs_no_node() {
+    let rounds = ["db:2 controld:2:0:0", "db:1 controld:1:0:0"];
+    let series = play("sbd three", &rounds);
+    for PlayedRound { outcome, .. } in &series.played {
         assert!(
-            outcome.lost.is_empty() && outcome.stuck.is_none(),
+            outcome.lost.is_empty() && outcome.overlap.is_none(),
             "{outcome}"
         );
-        let failover = search.testbed.fail_over(Fault::PacemakerChildCrash(names));
-        let failover = failover.unwrap_or_else(|violation| panic!("{names}: {violation}"));
-        log(&format!("{names}: {failover:.1?}"));
     }
+    assert_kept(&[series]);
+}
+
+/// The others wait for a reset that sbd has called off. `fence-reaction=panic` then resets the node,
+/// in a race with the start elsewhere.
+fn a_controller_that_is_respawned_late_resets_its_node() {
+    let rounds = ["db:2 controld:2:8:0", "db:1 controld:1:20:0"];
+    let series = play("sbd three", &rounds);
+    for PlayedRound { outcome, .. } in &series.played {
+        let overlap = outcome.overlap.unwrap_or_default();
+        assert!(overlap.length < Overlap::LENGTH_MAX, "{outcome}");
+    }
+    assert_kept(&[series]);
+}
+
+/// Pacemaker 2.1.3 to 2.1.7 crash on a utilization that is no number. Each new DC gets the same input.
+fn a_scheduler_that_crashes_on_the_configuration_resets_no_node() -> Outcome {
+    let mut kind: ClusterKind = parse("sbd three");
+    kind.flavour = Flavour::under_test();
+    let mut testbed = FencingSearch::start(kind).testbed;
+    let set_value = |value| {
+        format!(
+            "crm_resource --resource dependent --utilization --set-parameter cpu --parameter-value {value}"
+        )
+    };
+    let balance = "crm_attribute --name placement-strategy --update balanced";
+    testbed
+        .machines
+        .run(1, &format!("{balance} && {}", set_value("many")));
+    let end = Instant::now() + Duration::from_secs(60);
+    let result = testbed.wait("a minute has passed", |_| Instant::now() >= end);
+    result.unwrap_or_else(|violation| panic!("{violation}"));
+
+    // A CIB can refuse a change during an election.
+    let result = testbed
+        .await_condition(1, &set_value("0"))
+        .and_then(|()| testbed.await_health())
+        .and_then(|()| testbed.outlast_watchdog());
+    result.unwrap_or_else(|violation| panic!("{violation}"));
+    let count = "journalctl --unit pacemaker | grep 'schedulerd.* terminated with signal' | wc -l";
+    let crashes = testbed.machines.run_on(&testbed.nodes, count);
+    log(&format!(
+        "{kind}: the schedulers have crashed {crashes:?} times"
+    ));
+    if crashes.iter().all(|count| count == "0") {
+        return Outcome::Skipped("this Pacemaker does not crash on that value".to_owned());
+    }
+    Outcome::Holds
 }
 
 fn the_judge_notices_a_broken_fence_agent() {
