@@ -2,9 +2,9 @@
 
 mod plans;
 
-use std::{env, panic};
+use std::{collections::BTreeMap, env, panic};
 
-use sim::pacemaker::Round;
+use sim::pacemaker::{Excuse, Round};
 
 #[test]
 fn a_cut_ends_just_after_the_eviction() {
@@ -34,7 +34,7 @@ fn the_losing_half_fails_while_it_waits_for_the_arbiter() {
 #[test]
 fn the_half_with_the_arbiters_vote_breaks_up() {
     let round = Round::with_faults(93_966_000_863, "split:1:27.630:0 deaf:1:9.381:5.238");
-    round.play().expect("no second writer");
+    assert_eq!(round.play().map(|it| it.excuse), Ok(None));
 }
 
 #[test]
@@ -77,6 +77,15 @@ fn a_restarted_daemon_waits_for_its_controller() {
     plans::a_restarted_daemon_waits_for_its_controller();
 }
 
+/// The limit of the guarantee: the arbiter's vote goes to node 2, to node 1, and back.
+#[test]
+fn quorum_in_turn_ends_the_countdown_but_not_the_wait() {
+    const PAIR_WITH_LONG_SBD: u64 = 11;
+    let faults = "isolate:1:12:0 isolate:2:12:12 isolate:1:40:24";
+    let result = Round::with_faults(PAIR_WITH_LONG_SBD, faults).play();
+    assert_eq!(result.map(|it| it.excuse), Ok(Some(Excuse::QuorumInTurn)));
+}
+
 /// `FROM` and `SEEDS` choose the rounds, and `FAULTS` replaces their faults.
 #[test]
 fn random() {
@@ -84,6 +93,7 @@ fn random() {
     let from = number("FROM").unwrap_or(0);
     let seeds = number("SEEDS").unwrap_or(20);
     let mut with_loss = 0;
+    let mut excused = BTreeMap::<_, Vec<u64>>::new();
     let mut failed = Vec::new();
     for seed in from..from + seeds {
         let round = env::var("FAULTS")
@@ -91,6 +101,9 @@ fn random() {
         match panic::catch_unwind(|| round.play()) {
             Ok(Ok(result)) => {
                 with_loss += usize::from(!result.lost.is_empty());
+                if let Some(excuse) = result.excuse {
+                    excused.entry(excuse).or_default().push(seed);
+                }
                 continue;
             }
             Ok(Err(story)) => println!("{story}\n{round}"),
@@ -100,7 +113,7 @@ fn random() {
         failed.push(seed);
     }
     println!(
-        "{seeds} rounds, {} failed, {with_loss} with a reset",
+        "{seeds} rounds, {} failed, {with_loss} with a reset; excused: {excused:?}",
         failed.len()
     );
     assert_eq!(failed, [0; 0], "seeds that fail");

@@ -1,24 +1,26 @@
-//! One or two faults that end by themselves, for the runs that an application judges.
+//! Up to four faults that end by themselves, for the runs that an application judges.
 //!
 //! The text form of a fault is `kind:node:seconds:start`. For example, `cut:2:7.5:3` cuts node 2
 //! off for 7.5 s, from the third second of the round on.
 
 use std::{fmt, str::FromStr, time::Duration};
 
-use crate::{network::Quality, rng::Rng, world::World};
+use crate::{arbitration, network::Quality, rng::Rng, world::World};
 
 /// What goes wrong.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum FaultKind {
-    /// The node reaches no other.
+    /// The node reaches no other, but still its arbiter.
     Cut,
+    /// It reaches neither.
+    Isolate,
     /// What it sends is lost.
     Mute,
     /// What is sent to it is lost.
     Deaf,
     /// A quarter of its packets is lost, in both directions.
     Loss,
-    /// It and the next node reach only each other.
+    /// It and the next node reach only each other. A pair is split between its nodes.
     Split,
     /// No node reaches any other.
     Switch,
@@ -43,8 +45,9 @@ pub enum FaultKind {
 }
 
 impl FaultKind {
-    const ALL: [Self; 14] = [
+    const ALL: [Self; 15] = [
         Self::Cut,
+        Self::Isolate,
         Self::Mute,
         Self::Deaf,
         Self::Loss,
@@ -62,8 +65,8 @@ impl FaultKind {
 
     /// Whether it leaves all processes alone.
     pub fn is_of_network(self) -> bool {
-        use FaultKind::{Cut, Deaf, Loss, Mute, Split, Switch};
-        matches!(self, Cut | Mute | Deaf | Loss | Split | Switch)
+        use FaultKind::{Cut, Deaf, Isolate, Loss, Mute, Split, Switch};
+        matches!(self, Cut | Isolate | Mute | Deaf | Loss | Split | Switch)
     }
 
     fn name(self) -> String {
@@ -87,26 +90,66 @@ pub struct TimedFault {
 impl TimedFault {
     /// Draws one fault, or two that overlap. Most lengths are near one of the `timeouts`.
     pub fn draw(dice: &mut Rng, nodes: usize, timeouts: &[Duration]) -> Vec<Self> {
-        let one = |dice: &mut Rng, start| {
-            let per_mille = if dice.chance(700) {
-                900..1_100
-            } else {
-                50..1_700
-            };
-            let timeout_ms = api::milliseconds(*dice.pick(timeouts));
-            Self {
-                kind: *dice.pick(&FaultKind::ALL),
-                node: dice.index(nodes),
-                lasts: Duration::from_millis(timeout_ms * dice.range(per_mille) / 1_000),
-                start,
-            }
-        };
-        let first = one(dice, Duration::ZERO);
+        let first = Self::draw_one(dice, nodes, timeouts, Duration::ZERO);
         if dice.chance(250) {
             return vec![first];
         }
         let start = Duration::from_millis(dice.below(api::milliseconds(first.lasts)));
-        vec![first, one(dice, start)]
+        vec![first, Self::draw_one(dice, nodes, timeouts, start)]
+    }
+
+    /// Adds up to two more to a drawn pair of faults. Each begins by the end of the previous one.
+    pub fn draw_further(
+        faults: &mut Vec<Self>,
+        dice: &mut Rng,
+        nodes: usize,
+        timeouts: &[Duration],
+    ) {
+        if faults.len() != 2 {
+            return;
+        }
+        if dice.chance(100) {
+            // One fault goes back and forth, as with a flapping switch, and the nodes never meet.
+            let [one, other] = [faults[0], faults[1]];
+            let kind = *dice.pick(&[one.kind, FaultKind::Isolate]);
+            *faults = vec![Self { kind, ..one }];
+            for node in [other.node, one.node, other.node] {
+                let start = faults[faults.len() - 1].end();
+                let drawn = Self::draw_one(dice, nodes, timeouts, start);
+                faults.push(Self {
+                    kind,
+                    node,
+                    lasts: drawn.lasts + one.lasts,
+                    start,
+                });
+            }
+            return;
+        }
+        for _ in 0..dice.below(3) {
+            let previous = faults[faults.len() - 1];
+            let delay = Duration::from_millis(dice.below(api::milliseconds(previous.lasts)));
+            faults.push(Self::draw_one(
+                dice,
+                nodes,
+                timeouts,
+                previous.start + delay,
+            ));
+        }
+    }
+
+    fn draw_one(dice: &mut Rng, nodes: usize, timeouts: &[Duration], start: Duration) -> Self {
+        let per_mille = if dice.chance(700) {
+            900..1_100
+        } else {
+            50..1_700
+        };
+        let timeout_ms = api::milliseconds(*dice.pick(timeouts));
+        Self {
+            kind: *dice.pick(&FaultKind::ALL),
+            node: dice.index(nodes),
+            lasts: Duration::from_millis(timeout_ms * dice.range(per_mille) / 1_000),
+            start,
+        }
     }
 
     /// Reads the faults of a cluster of so many nodes.
@@ -135,7 +178,7 @@ impl TimedFault {
     /// Applies a fault of the network to a healed one. Other kinds do nothing here.
     pub fn disturb(self, world: &mut World) {
         let nodes = world.nodes().len();
-        let is_apart = |node| node == self.node || node == (self.node + 1) % nodes;
+        let is_apart = |node| node == self.node || nodes > 2 && node == (self.node + 1) % nodes;
         let lossy = Quality {
             loss: 250,
             ..world.options.quality
@@ -144,7 +187,7 @@ impl TimedFault {
         for (from, to) in paths.filter(|(from, to)| from != to) {
             let is_own = from == self.node || to == self.node;
             match self.kind {
-                FaultKind::Cut if is_own => world.cut_path(from, to),
+                FaultKind::Cut | FaultKind::Isolate if is_own => world.cut_path(from, to),
                 FaultKind::Mute if from == self.node => world.cut_path(from, to),
                 FaultKind::Deaf if to == self.node => world.cut_path(from, to),
                 FaultKind::Split if is_apart(from) != is_apart(to) => world.cut_path(from, to),
@@ -153,6 +196,17 @@ impl TimedFault {
                 _ => {}
             }
         }
+        if self.kind == FaultKind::Isolate {
+            for arbiter in world.options.arbiters.clone() {
+                arbitration::cut_arbiter(world, self.node, arbiter);
+            }
+        }
+    }
+
+    /// Ends all faults of the network.
+    pub fn heal(world: &mut World) {
+        world.heal();
+        world.arbiters.network.heal(world.options.quality);
     }
 }
 

@@ -3,7 +3,7 @@
 //! | property | what holds |
 //! |---|---|
 //! | evicted for good | The sentence of decision 0027. |
-//! | two writers | sbd has reset an evicted node before a fencer's wait for that is over. |
+//! | two writers | sbd has reset an evicted node before a fencer's wait for that is over, unless there is an [`Excuse`]. |
 //! | healthy node | Faults of one node make no other exit or reset. |
 //! | common fault | No node exits after a dead switch that has evicted none, nor after a pause of all that they leave within 3 s. |
 //! | recovery | In the end, all controllers have quorum together. |
@@ -45,6 +45,15 @@ pub struct RoundResult {
     pub lease_gaps: usize,
     /// How often one has read of a lost quorum when its node was in a majority again.
     pub late_reads: usize,
+    /// Why a victim still ran when the wait for its reset was over.
+    pub excuse: Option<Excuse>,
+}
+
+/// The limits of the guarantee in `docs/reference/guarantees.md`.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Excuse {
+    /// After its eviction by one half, the victim had quorum in the other half.
+    QuorumInTurn,
 }
 
 /// Machines that were paused together resume within this time.
@@ -84,6 +93,7 @@ impl Round {
             peer_timeout + watchdog.unwrap_or_default(),
         ];
         let mut faults = TimedFault::draw(&mut dice, nodes, &timeouts);
+        TimedFault::draw_further(&mut faults, &mut dice, nodes, &timeouts);
         for fault in &mut faults {
             // Faults of Pacemaker itself are for sbd alone to handle.
             if matches!(fault.kind, FaultKind::Hang | FaultKind::Kill) {
@@ -100,7 +110,7 @@ impl Round {
                 ..first
             };
             faults = (0..nodes).map(pause).collect();
-        } else if let [first, second] = &mut faults[..]
+        } else if let [first, second, ..] = &mut faults[..]
             && dice.chance(300)
         {
             // A sick node often has two faults. The first one stays, so only a reset ends it in time.
@@ -153,6 +163,7 @@ impl Round {
             evictions: cluster.stacks.evictions.len(),
             lease_gaps: cluster.stacks.lease_gaps,
             late_reads: cluster.stacks.late_reads,
+            excuse: cluster.excuse,
         };
         if self
             .sick_node()

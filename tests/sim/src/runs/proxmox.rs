@@ -68,13 +68,13 @@ pub struct RoundResult {
 pub enum Excuse {
     /// Each member of the next group that was sent the write stopped, crashed or hung before storing it.
     NotStored,
-    /// The second fault struck while the write was being delivered, and cost those members their
+    /// A further fault struck while the write was being delivered, and cost those members their
     /// quorum before they had stored it. Decision 0031 has an example.
     QuorumLostFirst,
     /// A node has returned with more failed writes than the others had made since.
     FailedWritesWon,
-    /// The two nodes of a pair had quorum in turn.
-    PairInTurn,
+    /// Two halves had quorum in turn, with the vote of the device or the arbiter.
+    QuorumInTurn,
 }
 
 /// A rotation of the token, with some retransmissions.
@@ -84,18 +84,18 @@ const DELIVERY_MAX: Duration = Duration::from_millis(50);
 const RECOVERY_MAX: Duration = Duration::from_secs(30);
 
 impl Round {
-    /// The round of a seed. Of four seeds, two have three nodes, one has five, and one has two and
-    /// a third vote: an arbiter in the first 16 of 32 seeds, and corosync-qdevice in the rest. The
+    /// The round of a seed. Four seeds in a row have three, four, five and two nodes. The even clusters have
+    /// a further vote: an arbiter in the first 16 of 32 seeds, and corosync-qdevice in the rest. The
     /// first four of eight have the timeouts of the file that pvecm writes. Near the end of each 512
     /// seeds, one state directory hangs.
     pub fn draw(seed: u64) -> Self {
         let mut dice = Rng::new(seed);
-        let nodes = [3, 3, 5, 2][(seed % 4) as usize];
+        let nodes = [3, 4, 5, 2][(seed % 4) as usize];
         let mut options = arbitration::options(nodes, &[0]);
-        if nodes > 2 {
+        if nodes % 2 == 1 {
             options.quorum = Some(votes::Options::default());
         }
-        if nodes > 2 || seed % 32 >= 16 {
+        if nodes % 2 == 1 || seed % 32 >= 16 {
             options.arbiters.clear();
         }
         if seed % 8 < 4 {
@@ -113,7 +113,7 @@ impl Round {
             process::RECONNECT,
             Duration::from_secs(15),
         ];
-        Self {
+        let mut round = Self {
             seed,
             nodes,
             options,
@@ -125,7 +125,9 @@ impl Round {
             hung_state_dirs: (0..nodes)
                 .filter(|node| *node as u64 == 15 - seed / 32 % 16)
                 .collect(),
-        }
+        };
+        TimedFault::draw_further(&mut round.faults, &mut dice, nodes, &timeouts);
+        round
     }
 
     /// The cluster of a seed with other faults, in their [text form](crate::faults).
@@ -193,9 +195,8 @@ impl Round {
         if self.faults.len() < 2 {
             return None;
         }
-        let was_written_alone = older.group.len() == 1 || newer.group.len() == 1;
-        if self.nodes == 2 && ledger.quorate_alone.len() == 2 && was_written_alone {
-            return Some(Excuse::PairInTurn);
+        if ledger.was_in_turn(&older.group) || ledger.was_in_turn(&newer.group) {
+            return Some(Excuse::QuorumInTurn);
         }
         let mut common = older.group.clone();
         common.retain(|node| newer.group.contains(node));

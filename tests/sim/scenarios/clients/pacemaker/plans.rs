@@ -20,9 +20,11 @@ const FIVE_WITH_SHORT_SBD: u64 = 10;
 
 fn play(cluster: u64, faults: &str) -> RoundResult {
     let round = Round::with_faults(cluster, faults);
-    round
+    let result = round
         .play()
-        .unwrap_or_else(|story| panic!("{story}\n{round}"))
+        .unwrap_or_else(|story| panic!("{story}\n{round}"));
+    assert!(result.excuse.is_none(), "two writers: {result:?}\n{round}");
+    result
 }
 
 pub(crate) fn a_cut_ends_just_after_the_eviction() {

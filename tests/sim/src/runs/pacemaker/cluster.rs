@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use protocol::Instant;
 
-use super::{Round, Stacks};
+use super::{Excuse, Round, Stacks};
 use crate::{
     arbitration,
     faults::{FaultKind, TimedFault},
@@ -21,6 +21,7 @@ pub(super) struct Cluster<'a> {
     pub(super) stacks: Stacks,
     /// The nodes that sbd has reset.
     pub(super) resets: BTreeSet<usize>,
+    pub(super) excuse: Option<Excuse>,
     /// When each machine that was reset is up again.
     boots_at: Vec<Instant>,
     /// The start of the faults.
@@ -51,6 +52,7 @@ impl<'a> Cluster<'a> {
             world,
             stacks,
             resets: BTreeSet::new(),
+            excuse: None,
             boots_at: vec![Instant::ZERO; round.nodes],
             active: Vec::new(),
         }
@@ -128,7 +130,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// After twice the watchdog's timeout, a side that has quorum starts the victim's resources.
-    fn check_fencers(&self) -> Result<(), String> {
+    fn check_fencers(&mut self) -> Result<(), String> {
         let Some(watchdog) = self.round.watchdog else {
             return Ok(());
         };
@@ -140,9 +142,8 @@ impl<'a> Cluster<'a> {
                 && self.stacks.get(eviction.witness).is_some()
                 && self.world.quorate_in(eviction.witness.0).is_some()
             {
-                return Err(format!(
-                    "two writers: the victim still runs after {eviction:?}"
-                ));
+                let story = || format!("two writers: the victim still runs after {eviction:?}");
+                self.excuse = Some(eviction.excuse.ok_or_else(story)?);
             }
         }
         Ok(())
@@ -157,7 +158,7 @@ impl<'a> Cluster<'a> {
             return;
         }
         self.world.tell(|| format!("faults: {active:?}"));
-        self.world.heal();
+        TimedFault::heal(&mut self.world);
         self.world.fix_disks();
         for fault in active {
             let node = fault.node;

@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use protocol::Instant;
 
-use super::stack::{Stack, View};
+use super::{
+    Excuse,
+    stack::{Stack, View},
+};
 use crate::world::World;
 
 /// The programs of all nodes, and what they have seen.
@@ -27,11 +30,14 @@ pub struct Stacks {
 pub(super) type StackId = (usize, Instant);
 
 /// A controller with quorum has lost a node on which resources may run.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(super) struct Eviction {
     pub(super) victim: StackId,
     pub(super) witness: StackId,
     ring: u64,
+    /// The members of the view that lacks the victim.
+    members: Vec<usize>,
+    pub(super) excuse: Option<Excuse>,
     /// When the witness' fencer has begun to wait for the reset.
     pub(super) wait_began: Option<Instant>,
 }
@@ -115,6 +121,14 @@ impl Stacks {
             }
             return;
         }
+        for eviction in self.evictions.iter_mut().filter(|it| it.victim == this) {
+            let is_other_half = 2 * view.members.len() == self.of_node.len()
+                && eviction.members.len() == view.members.len()
+                && eviction.members.iter().all(|it| !view.members.contains(it));
+            if is_other_half {
+                eviction.excuse = Some(Excuse::QuorumInTurn);
+            }
+        }
         // An eviction ends with the Pacemaker that waits for the reset.
         let is_known = |it: &&Eviction| {
             let witness = self.get(it.witness);
@@ -144,6 +158,8 @@ impl Stacks {
                     victim: (lost, victim.started),
                     witness: this,
                     ring: view.ring,
+                    members: view.members.clone(),
+                    excuse: None,
                     wait_began: None,
                 });
             }

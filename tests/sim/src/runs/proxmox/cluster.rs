@@ -56,10 +56,10 @@ impl<'a> Cluster<'a> {
             write_at: Instant::ZERO + START - Duration::from_secs(1),
             read_at: Instant::ZERO,
         };
-        let has_qdevice = round.nodes == 2 && round.options.arbiters.is_empty();
+        let has_qdevice = round.nodes.is_multiple_of(2) && round.options.arbiters.is_empty();
         Self {
             round,
-            qdevice: has_qdevice.then(|| (Qdevice::default(), Instant::ZERO)),
+            qdevice: has_qdevice.then(|| (Qdevice::new(round.nodes), Instant::ZERO)),
             around: Surroundings {
                 world,
                 ledger: Ledger::default(),
@@ -122,8 +122,11 @@ impl<'a> Cluster<'a> {
             }
         }
         let ledger = &mut self.around.ledger;
-        if host.process.replica.is_quorate_alone() && !ledger.acknowledged.is_empty() {
-            ledger.quorate_alone.insert(node);
+        if let Some(group) = host.process.replica.quorate_group()
+            && 2 * group.len() == self.round.nodes
+            && !ledger.acknowledged.is_empty()
+        {
+            ledger.quorate_halves.insert(group.to_vec());
         }
         if host.tick_at <= now {
             host.tick_at = now + Duration::from_secs(1);
@@ -142,16 +145,17 @@ impl<'a> Cluster<'a> {
 
     /// Returns the time of its next turn.
     fn step_qdevice(&mut self) -> Instant {
-        use FaultKind::{Cut, Deaf, Freeze, Mute, Power, Stall};
-        let conditions = [0, 1].map(|node| {
+        use FaultKind::{Cut, Deaf, Freeze, Isolate, Mute, Power, Stall};
+        let condition = |node| {
             if self.has(node, &[Stall, Freeze, Power]) {
                 Condition::Blocked
-            } else if self.has(node, &[Cut, Deaf, Mute]) {
+            } else if self.has(node, &[Cut, Deaf, Isolate, Mute]) {
                 Condition::CutOff
             } else {
                 Condition::Healthy
             }
-        });
+        };
+        let conditions: Vec<_> = (0..self.round.nodes).map(condition).collect();
         let Some((qdevice, due)) = &mut self.qdevice else {
             return Instant::NEVER;
         };
@@ -218,7 +222,7 @@ impl<'a> Cluster<'a> {
             self.around
                 .world
                 .tell(|| format!("faults: {:?}", self.active));
-            self.around.world.heal();
+            TimedFault::heal(&mut self.around.world);
             self.around.world.fix_disks_except(hung);
             for fault in self.active.clone() {
                 self.apply(fault, !before.contains(&fault));

@@ -41,8 +41,8 @@ pub(super) struct Ledger {
     pub(super) acknowledged: Vec<Acknowledgement>,
     /// When each node has last been delivered a write without quorum.
     pub(super) discarded: BTreeMap<usize, Instant>,
-    /// The nodes whose pmxcfs has had quorum alone, since the first write.
-    pub(super) quorate_alone: BTreeSet<usize>,
+    /// The groups of half of the nodes that have had quorum, since the first write.
+    pub(super) quorate_halves: BTreeSet<Vec<usize>>,
 }
 
 impl Ledger {
@@ -79,6 +79,12 @@ impl Ledger {
         let shared = self.writes(first.database);
         failed.retain(|write| write.sent < first.write.sent && !shared.contains(write));
         failed.len() >= lost.len()
+    }
+
+    /// Whether this group is a half, and the other half has had quorum, too.
+    pub(super) fn was_in_turn(&self, group: &[usize]) -> bool {
+        let is_rest = |other: &Vec<usize>| other.iter().all(|node| !group.contains(node));
+        self.quorate_halves.contains(group) && self.quorate_halves.iter().any(is_rest)
     }
 
     /// If `database` lacks an acknowledged write, returns where the history has forked: the first

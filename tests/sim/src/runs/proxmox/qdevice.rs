@@ -1,4 +1,4 @@
-//! corosync-qdevice on both nodes of a pair, and its server with the algorithm `ffsplit`.
+//! corosync-qdevice on each node of an even cluster, and its server with the algorithm `ffsplit`.
 
 use std::time::Duration;
 
@@ -11,10 +11,9 @@ use protocol::Instant;
 
 use crate::world::World;
 
-/// The clients of both nodes, and what the server knows of them.
-#[derive(Default)]
+/// The clients of all nodes, and what the server knows of them.
 pub(super) struct Qdevice {
-    clients: [Client; 2],
+    clients: Vec<Client>,
 }
 
 /// What a node's faults leave of its corosync-qdevice.
@@ -40,10 +39,17 @@ struct Client {
 #[derive(Clone, Copy, Eq, PartialEq)]
 struct Membership {
     ring: RingId,
-    is_alone: bool,
+    /// One bit for each member, by its index.
+    nodes: u32,
 }
 
 impl Qdevice {
+    pub(super) fn new(nodes: usize) -> Self {
+        Self {
+            clients: (0..nodes).map(|_| Client::default()).collect(),
+        }
+    }
+
     /// One turn of a node's client: reads its membership, asks the server, and casts its vote.
     pub(super) fn step(&mut self, node: usize, condition: Condition, world: &mut World) {
         if condition == Condition::Blocked {
@@ -69,17 +75,31 @@ impl Qdevice {
 
     /// The server's vote for this node.
     fn answer(&self, node: usize, membership: Membership, now: Instant) -> Option<bool> {
-        let (own, other) = (&self.clients[node], &self.clients[1 - node]);
-        match other.heard_within(SERVER_TIMEOUT, now) {
-            None => Some(true),
-            Some(rival) if rival == membership => Some(true),
-            // The node that has the vote keeps it. Otherwise the lowest one gets it.
-            Some(rival) if rival.is_alone && membership.is_alone => {
-                Some(own.vote == Some(true) || node == 0 && other.vote != Some(true))
-            }
+        let reports = || {
+            let clients = self.clients.iter();
+            clients.filter_map(|it| Some((it.heard_within(SERVER_TIMEOUT, now)?, it.vote)))
+        };
+        if reports().any(|(it, _)| it != membership && it.nodes & membership.nodes != 0) {
             // The reports contradict each other, so the server waits.
-            Some(_) => own.vote,
+            return self.clients[node].vote;
         }
+        let half = self.clients.len() / 2;
+        if membership.size() != half {
+            return Some(membership.size() > half);
+        }
+        let Some((rival, _)) = reports().find(|(it, _)| *it != membership && it.size() == half)
+        else {
+            return Some(true);
+        };
+        // The half that has the vote keeps it. Otherwise the one with the lowest node gets it.
+        let has_vote = |side| reports().any(|report| report == (side, Some(true)));
+        Some(has_vote(membership) || membership.nodes & 1 == 1 && !has_vote(rival))
+    }
+}
+
+impl Membership {
+    fn size(self) -> usize {
+        self.nodes.count_ones() as usize
     }
 }
 
@@ -96,8 +116,8 @@ impl Client {
         while world.read_reply(connection).is_some() {}
         while let Some(event) = world.read_event(connection) {
             if let Event::Votequorum(votequorum::Event::NodeList { ring, members, .. }) = event {
-                let is_alone = members.len() == 1;
-                let membership = Some(Membership { ring, is_alone });
+                let nodes = members.iter().map(|id| 1 << (id - 1)).sum();
+                let membership = Some(Membership { ring, nodes });
                 if std::mem::replace(&mut self.membership, membership) != membership {
                     self.vote = None;
                 }

@@ -104,8 +104,9 @@ impl Replica {
         self.mode == Mode::Synced && self.members.len() == members
     }
 
-    pub(super) fn is_quorate_alone(&self) -> bool {
-        self.is_quorate && self.mode == Mode::Synced && self.members == [self.node]
+    /// The members of its group, if it can write.
+    pub(super) fn quorate_group(&self) -> Option<&[usize]> {
+        (self.is_quorate && self.mode == Mode::Synced).then_some(&self.members)
     }
 
     /// Forgets the last membership. Pending writes fail.
