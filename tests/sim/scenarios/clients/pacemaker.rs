@@ -77,6 +77,14 @@ fn a_restarted_daemon_waits_for_its_controller() {
     plans::a_restarted_daemon_waits_for_its_controller();
 }
 
+#[test]
+fn crashes_of_pacemakers_daemons_make_no_node_exit() {
+    for faults in ["dc:1:20:0", "controller:2:8:0", "fencer:3:1:0"] {
+        let result = Round::with_faults(1, faults).play();
+        assert_eq!(result.map(|it| it.lost), Ok([].into()), "{faults}");
+    }
+}
+
 /// The limit of the guarantee: the arbiter's vote goes to node 2, to node 1, and back.
 #[test]
 fn quorum_in_turn_ends_the_countdown_but_not_the_wait() {

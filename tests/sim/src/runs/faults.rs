@@ -40,6 +40,13 @@ pub enum FaultKind {
     Power,
     /// Its disk hangs, and with it the application.
     Disk,
+    /// Pacemaker's controller crashes, and is respawned at the end. It also exits when its scheduler,
+    /// executor or CIB crashes. Only the search under Pacemaker draws this and the next two.
+    Controller,
+    /// The same happens to Pacemaker's fencer.
+    Fencer,
+    /// The controller that is the DC crashes and is respawned at once, and then the next DC.
+    Dc,
     /// An administrator forces quorum on it. This is never drawn.
     Force,
 }
@@ -62,6 +69,9 @@ impl FaultKind {
         Self::Power,
         Self::Disk,
     ];
+
+    /// The crashes of Pacemaker's daemons.
+    pub const INSIDE_PACEMAKER: [Self; 3] = [Self::Controller, Self::Fencer, Self::Dc];
 
     /// Whether it leaves all processes alone.
     pub fn is_of_network(self) -> bool {
@@ -235,6 +245,7 @@ impl FromStr for TimedFault {
             Some(Self {
                 kind: FaultKind::ALL
                     .into_iter()
+                    .chain(FaultKind::INSIDE_PACEMAKER)
                     .chain([FaultKind::Force])
                     .find(|it| it.name() == kind)?,
                 node: node.parse::<usize>().ok()?.checked_sub(1)?,

@@ -6,6 +6,7 @@
 //! | two writers | sbd has reset an evicted node before a fencer's wait for that is over, unless there is an [`Excuse`]. |
 //! | healthy node | Faults of one node make no other exit or reset. |
 //! | common fault | No node exits after a dead switch that has evicted none, nor after a pause of all that they leave within 3 s. |
+//! | inside Pacemaker | Crashes of its daemons alone make no node exit. |
 //! | recovery | In the end, all controllers have quorum together. |
 
 mod cluster;
@@ -54,6 +55,9 @@ pub struct RoundResult {
 pub enum Excuse {
     /// After its eviction by one half, the victim had quorum in the other half.
     QuorumInTurn,
+    /// The victim's controller was away at the eviction, so sbd learnt of it late. Or the witness'
+    /// fencer was, so the daemon could not delay it.
+    InsidePacemaker,
 }
 
 /// Machines that were paused together resume within this time.
@@ -95,9 +99,9 @@ impl Round {
         let mut faults = TimedFault::draw(&mut dice, nodes, &timeouts);
         TimedFault::draw_further(&mut faults, &mut dice, nodes, &timeouts);
         for fault in &mut faults {
-            // Faults of Pacemaker itself are for sbd alone to handle.
+            // A hang or the end of all of Pacemaker is for sbd alone to handle.
             if matches!(fault.kind, FaultKind::Hang | FaultKind::Kill) {
-                fault.kind = *dice.pick(&[FaultKind::Stall, FaultKind::Cut]);
+                fault.kind = *dice.pick(&FaultKind::INSIDE_PACEMAKER);
             }
         }
         if dice.chance(150) {
@@ -171,6 +175,10 @@ impl Round {
         {
             return Err(format!("healthy node: {result:?}"));
         }
+        let is_inside = |it: &TimedFault| FaultKind::INSIDE_PACEMAKER.contains(&it.kind);
+        if self.faults.iter().all(is_inside) && !result.lost.is_empty() {
+            return Err(format!("inside Pacemaker: {result:?}"));
+        }
         let is_dead_switch = self.faults.iter().all(|it| it.kind == FaultKind::Switch);
         let is_needless =
             is_dead_switch && result.evictions == 0 && !cluster.world.evicted.is_empty();
@@ -194,8 +202,10 @@ impl Round {
     fn sick_node(&self) -> Option<usize> {
         let node = self.faults.first()?.node;
         let is_own = |it: &TimedFault| {
-            let is_shared = matches!(it.kind, FaultKind::Split | FaultKind::Switch)
-                || self.nodes == 2 && it.kind.is_of_network();
+            let is_shared = matches!(
+                it.kind,
+                FaultKind::Split | FaultKind::Switch | FaultKind::Dc
+            ) || self.nodes == 2 && it.kind.is_of_network();
             it.node == node && !is_shared
         };
         self.faults.iter().all(is_own).then_some(node)

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use protocol::Instant;
 
-use super::{Excuse, Round, Stacks};
+use super::{Excuse, Round, Stacks, stack::Child, stacks::Eviction};
 use crate::{
     arbitration,
     faults::{FaultKind, TimedFault},
@@ -14,6 +14,10 @@ use crate::{
 
 /// The resolution of the watchdogs and of the fencers' waits.
 const STEP: Duration = Duration::from_millis(20);
+
+/// How long a DC lasts whose scheduler crashes, and how long its controller is then away.
+const DC_TERM: Duration = Duration::from_secs(2);
+const RESPAWN: Duration = Duration::from_millis(200);
 
 pub(super) struct Cluster<'a> {
     round: &'a Round,
@@ -95,6 +99,7 @@ impl<'a> Cluster<'a> {
         let now = self.world.now();
         let frozen_since = self.fault(node, &[Freeze]).map(|it| self.start + it.start);
         if frozen_since.is_none() && self.fault(node, &[Restart]).is_none() {
+            self.crash_children(node);
             self.stacks.step(&mut self.world, node);
         }
         if let Some(watchdog) = self.round.watchdog
@@ -124,6 +129,24 @@ impl<'a> Cluster<'a> {
         }
     }
 
+    /// Gives Pacemaker on a node the children that the faults leave it.
+    fn crash_children(&mut self, node: usize) {
+        let is_crashing_dc = |fault: &TimedFault| {
+            let elapsed = self.world.now().since(self.start + fault.start).as_millis();
+            let turn = usize::try_from(elapsed / DC_TERM.as_millis()).expect("a round is short");
+            (fault.node + turn) % self.round.nodes == node
+                && elapsed % DC_TERM.as_millis() < RESPAWN.as_millis()
+        };
+        let mut of_dc = self.active.iter().filter(|it| it.kind == FaultKind::Dc);
+        let has_controller =
+            self.fault(node, &[FaultKind::Controller]).is_none() && !of_dc.any(is_crashing_dc);
+        let has_fencer = self.fault(node, &[FaultKind::Fencer]).is_none();
+        if let Some(stack) = &mut self.stacks.of_node[node] {
+            stack.set_running(&mut self.world, node, Child::Controller, has_controller);
+            stack.set_running(&mut self.world, node, Child::Fencer, has_fencer);
+        }
+    }
+
     fn power_off(&mut self, node: usize) {
         self.world.power_off(node);
         self.stacks.of_node[node] = None;
@@ -143,10 +166,29 @@ impl<'a> Cluster<'a> {
                 && self.world.quorate_in(eviction.witness.0).is_some()
             {
                 let story = || format!("two writers: the victim still runs after {eviction:?}");
-                self.excuse = Some(eviction.excuse.ok_or_else(story)?);
+                let inside = self
+                    .has_met_crash(eviction)
+                    .then_some(Excuse::InsidePacemaker);
+                self.excuse = Some(eviction.excuse.or(inside).ok_or_else(story)?);
             }
         }
         Ok(())
+    }
+
+    /// Whether a child of Pacemaker that has a part in this eviction was away at its time.
+    fn has_met_crash(&self, eviction: &Eviction) -> bool {
+        let has_part = |fault: &&TimedFault| match fault.kind {
+            FaultKind::Controller => fault.node == eviction.victim.0,
+            FaultKind::Fencer => fault.node == eviction.witness.0,
+            kind => kind == FaultKind::Dc,
+        };
+        // A respawned child joins its group only when the ring delivers again.
+        let stall = 2 * self.round.options.timing.peer_timeout;
+        let mut faults = self.round.faults.iter().filter(has_part);
+        faults.any(|fault| {
+            self.start + fault.start <= self.world.now()
+                && Some(self.start + fault.end() + stall) >= eviction.wait_began
+        })
     }
 
     fn update_faults(&mut self) {

@@ -29,6 +29,13 @@ pub(super) struct View {
     pub(super) is_quorate: bool,
 }
 
+/// The children of Pacemaker's main process that the daemon recognises.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Child {
+    Controller,
+    Fencer,
+}
+
 #[derive(Debug)]
 pub(super) struct Stack {
     /// Tells it from all other stacks of its node.
@@ -40,6 +47,9 @@ pub(super) struct Stack {
     fencer: ClientId,
     sbd_group: ClientId,
     sbd_votes: ClientId,
+    last_pid: u32,
+    /// The children that have not been respawned yet.
+    crashed: Vec<Child>,
     /// The requests of its start that have not succeeded yet.
     startup: VecDeque<(ClientId, Request)>,
     awaits_reply: bool,
@@ -66,6 +76,8 @@ impl Stack {
             fencer: world.open(node, Service::Cpg, fencer)?,
             sbd_group: world.open(node, Service::Cpg, sbd)?,
             sbd_votes: world.open(node, Service::Votequorum, sbd)?,
+            last_pid: sbd,
+            crashed: Vec::new(),
             startup: VecDeque::new(),
             awaits_reply: false,
             is_tracking_quorum: false,
@@ -103,6 +115,61 @@ impl Stack {
         ] {
             world.close(client);
         }
+    }
+
+    /// Kills a child of Pacemaker, or respawns it. sbd keeps what it knows of the quorum.
+    pub(super) fn set_running(
+        &mut self,
+        world: &mut World,
+        node: usize,
+        child: Child,
+        is_running: bool,
+    ) {
+        if self.daemon_ended.is_some() || self.crashed.contains(&child) != is_running {
+            return;
+        }
+        if is_running {
+            self.respawn(world, node, child);
+            return;
+        }
+        self.crashed.push(child);
+        let clients = match child {
+            Child::Controller => vec![self.controller_quorum, self.controller_group],
+            Child::Fencer => vec![self.fencer],
+        };
+        if self
+            .startup
+            .front()
+            .is_some_and(|(it, _)| clients.contains(it))
+        {
+            self.awaits_reply = false;
+        }
+        self.startup.retain(|(it, _)| !clients.contains(it));
+        for client in clients {
+            world.close(client);
+        }
+    }
+
+    fn respawn(&mut self, world: &mut World, node: usize, child: Child) -> Option<()> {
+        self.last_pid += 1;
+        let pid = self.last_pid;
+        let client = world.open(node, Service::Cpg, pid)?;
+        let group: &[u8] = match child {
+            Child::Controller => {
+                self.controller_quorum = world.open(node, Service::Quorum, pid)?;
+                self.controller_group = client;
+                self.is_tracking_quorum = false;
+                self.view = View::default();
+                b"crmd\0"
+            }
+            Child::Fencer => {
+                self.fencer = client;
+                b"stonith-ng\0"
+            }
+        };
+        self.startup.push_back((client, join(group, pid)));
+        self.crashed.retain(|it| *it != child);
+        Some(())
     }
 
     /// Runs the start and sbd. Returns whether the timer was due.
