@@ -26,7 +26,7 @@ use self::{
     shutdown::{ShutdownDecision, ShutdownPoll},
 };
 use crate::{
-    dlm::DlmUse,
+    applications::dlm::DlmUse,
     node::{
         effect::{DisconnectCause, Effect},
         outbox::{Action, Outbox, RingNeed},

@@ -48,7 +48,7 @@ use self::{
     process::{FragmentCheck, FragmentError, ProcessId},
 };
 use crate::{
-    dlm::DlmUse,
+    applications::dlm::DlmUse,
     event::client_ring,
     node::{
         effect::DisconnectCause,

@@ -4,11 +4,11 @@ use bytes::Bytes;
 
 pub use crate::{
     admin::{fuzzing::cfg_message, query::query_message},
+    applications::pmxcfs::fuzzing::pmxcfs_message,
     change::fuzzing::change_message,
     cpg::fuzzing::Joinlists,
     evs::fuzzing::evs_message,
     node::sync::fuzzing::sync_message,
-    pmxcfs::fuzzing::pmxcfs_message,
     sessions::fuzzing::sessions,
 };
 
@@ -16,7 +16,7 @@ pub use crate::{
 pub fn votes(vote_report: &[u8], change: &[u8]) {
     crate::votequorum::fuzzing::lease_inquiry(change);
     let this = protocol::NodeId::new(1).expect("it is not zero");
-    let mut fencing = crate::fencing::Fencing::new(this);
+    let mut fencing = crate::applications::fencing::Fencing::new(this);
     for (node, standing) in (1..)
         .filter_map(protocol::NodeId::new)
         .zip([vote_report, change])

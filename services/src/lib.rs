@@ -17,6 +17,7 @@
 #![forbid(unsafe_code)]
 
 mod admin;
+mod applications;
 #[cfg(test)]
 mod bus;
 mod cfg;
@@ -24,15 +25,12 @@ mod change;
 mod cmap;
 mod cpg;
 mod dispatch;
-mod dlm;
 pub mod event;
 mod evs;
 pub mod executive;
-mod fencing;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod node;
-mod pmxcfs;
 mod quorum;
 mod sessions;
 pub mod text;

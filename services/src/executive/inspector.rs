@@ -5,7 +5,7 @@ use protocol::{Instant, RingId, links::Links, ring::Ring};
 
 use super::{Executive, state};
 use crate::{
-    event::EventPosition, fencing, node::counters::ExecutiveStats,
+    applications::fencing, event::EventPosition, node::counters::ExecutiveStats,
     votequorum::prediction::QuorumPredictor,
 };
 

@@ -1,6 +1,6 @@
 //! The local clients that a command must not harm.
 
-use crate::dlm::DlmUse;
+use crate::applications::dlm::DlmUse;
 
 /// The clients that would be harmed if the daemon stopped.
 #[derive(Debug, Default)]

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::*;
-use crate::dlm::DlmUse;
+use crate::applications::dlm::DlmUse;
 
 type Outcomes = Vec<(u32, Result<(), ErrorKind>)>;
 

@@ -305,7 +305,7 @@ mod tests {
         let (mut quorum, mut out) = (Quorum::new(true), Outbox::default());
         let mut feed = Feed::new(1, ClientId(1));
         let file = Event::Cpg(cpg::Event::Deliver {
-            group: cpg::GroupName::new(crate::pmxcfs::GROUP).expect("short"),
+            group: cpg::GroupName::new(crate::applications::pmxcfs::GROUP).expect("short"),
             nodeid: 1,
             pid: 1,
             message: Bytes::from(vec![0; 1 << 20]),
