@@ -222,11 +222,11 @@ pub enum LinkEvent {
         /// Why no link connects.
         cause: DownCause,
     },
-    /// Another running node uses the node id of `incumbent` and is refused. Reports about one node
+    /// Another running node uses the node id of `established` and is refused. Reports about one node
     /// are throttled.
     DuplicateNode {
         /// The member that keeps the node id. It may be this node itself.
-        incumbent: Member,
+        established: Member,
         /// The incarnation that was refused.
         refused: BootId,
         /// The address from which the refused node sends.

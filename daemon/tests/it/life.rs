@@ -249,7 +249,7 @@ fn a_second_node_with_the_same_number_is_refused_and_the_ring_stays() {
     }
     assert!(
         logs.contains("127.0.0.3"),
-        "the incumbents say where it came from: {logs}"
+        "the running nodes say where it came from: {logs}"
     );
 }
 

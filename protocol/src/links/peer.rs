@@ -426,10 +426,10 @@ impl Peer {
                 self.report_frame_bytes(local);
                 // If a second incarnation is contending, this echo shows that the first is still
                 // alive. So they are two machines with one node id, and not a restart.
-                if let Some((rival, incumbent)) =
+                if let Some((rival, established)) =
                     self.session.on_echo(echoed).zip(self.session.member())
                 {
-                    rival.refuse(local, incumbent);
+                    rival.refuse(local, established);
                 }
             }
             // The session has run over other links, and this one works now, too.
@@ -570,7 +570,7 @@ impl Peer {
         }
     }
 
-    /// A second incarnation has proven that it is alive. Checks whether the incumbent is alive,
+    /// A second incarnation has proven that it is alive. Checks whether the established one is alive,
     /// too.
     fn contend(&mut self, local: &Endpoint, received: ReceivedLinkFrame) {
         if self.session.contend(local, received) {
@@ -582,7 +582,7 @@ impl Peer {
         }
     }
 
-    /// The incumbent has not answered. Its session ends, provided that the new incarnation sends
+    /// The established incarnation has not answered. Its session ends, provided that the new one sends
     /// from a configured address. The next exchange of hellos starts the new session.
     fn end_contest(&mut self, local: &mut Endpoint) {
         let Some(Contest { received, .. }) = self.session.contest.take() else {
@@ -855,7 +855,7 @@ impl Peer {
         );
         assert!(
             self.is_up() || self.session.contest.is_none(),
-            "a contest has an incumbent"
+            "a contest has an established incarnation"
         );
     }
 

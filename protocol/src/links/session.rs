@@ -375,16 +375,16 @@ impl ReceivedLinkFrame {
         }
     }
 
-    /// Its sender and `incumbent` are both alive: refuses the sender.
-    pub(super) fn refuse(&self, local: &mut Endpoint, incumbent: Member) {
+    /// Its sender and `established` are both alive: refuses the sender.
+    pub(super) fn refuse(&self, local: &mut Endpoint, established: Member) {
         Self {
             bytes: LinkFrame::BYTES,
             ..*self
         }
         .answer(local, Kind::Refused(self.echo()));
-        if local.may_report(incumbent.node, Fault::Duplicate) {
+        if local.may_report(established.node, Fault::Duplicate) {
             local.events.push_back(LinkEvent::DuplicateNode {
-                incumbent,
+                established,
                 refused: self.member.boot,
                 source: self.source.address,
             });

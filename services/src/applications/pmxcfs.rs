@@ -18,7 +18,7 @@
 //! with quorum have a Proxmox host in common.
 //!
 //! A Proxmox host reports in each sync, and whenever it changes, whether its pmxcfs hangs. That is
-//! one byte, 0 or 1. In a sync, a second byte of 1 says that it is an incumbent. A third byte of 1 says
+//! one byte, 0 or 1. In a sync, a second byte of 1 says that it could write until now. A third byte of 1 says
 //! that nobody should wait for its pmxcfs any longer. In a sync, a [`leavers::SyncReport`] follows in
 //! postcard's format. A later release may append fields.
 
@@ -78,8 +78,8 @@ pub(crate) struct Pmxcfs {
     /// The nodes in the group at the last count.
     group: Vec<u32>,
     /// The nodes of a group that had quorum until the ring grew. Empty once one of them has left the
-    /// group, or the group has enough votes again. These are not the ring's incumbents.
-    incumbents: BTreeSet<u32>,
+    /// group, or the group has enough votes again.
+    prior_writers: BTreeSet<u32>,
     /// Whether the group had enough votes at the last count.
     outcome: VoteOutcome,
     leavers: Leavers,
@@ -101,7 +101,7 @@ impl Pmxcfs {
             hosts: BTreeSet::new(),
             hung: BTreeSet::new(),
             group: Vec::new(),
-            incumbents: BTreeSet::new(),
+            prior_writers: BTreeSet::new(),
             outcome: VoteOutcome::TooFew,
             leavers: Leavers::default(),
             has_weak_partner: false,
@@ -130,14 +130,14 @@ impl Pmxcfs {
         // The other members report again in this sync.
         self.hosts.retain(|node| *node == this);
         self.hung.retain(|node| *node == this);
-        self.incumbents.clear();
+        self.prior_writers.clear();
         let had_votes = self.outcome != VoteOutcome::TooFew;
         let leavers = self.leavers.begin_sync(this, &self.group, had_votes);
-        // An incumbent: its pmxcfs could write until now, and the ring has lost no member.
-        let is_incumbent = is_intact && self.has_lease && self.may_have_votes();
+        // Its pmxcfs could write until now, and the ring has lost no member.
+        let is_prior_writer = is_intact && self.has_lease && self.may_have_votes();
         let hangs = u8::from(self.hung.contains(&this));
         let gives_up = false;
-        let rest = (is_incumbent, gives_up, leavers);
+        let rest = (is_prior_writer, gives_up, leavers);
         self.is_host().then(|| codec::encode(hangs, &rest))
     }
 
@@ -148,7 +148,7 @@ impl Pmxcfs {
     /// Takes a member's report, from a sync or from a message.
     pub(crate) fn handle_report(&mut self, sender: NodeId, report: &[u8]) {
         if report.get(1) == Some(&1) {
-            self.incumbents.insert(sender.get());
+            self.prior_writers.insert(sender.get());
         }
         if report.get(2) == Some(&1) {
             self.leavers.handle_given_up(sender.get());
@@ -185,13 +185,13 @@ impl Pmxcfs {
         } else {
             VoteOutcome::of_some(votes, &self.tally(votes, |_| true))
         };
-        // Hosts that have joined the ring ahead of their pmxcfs do not end the incumbents' quorum.
+        // Hosts that have joined the ring ahead of their pmxcfs do not end the prior writers' quorum.
         if self.outcome == VoteOutcome::TooFew
-            && self.has_incumbents(votes, |node| self.group.contains(&node))
+            && self.has_prior_writers(votes, |node| self.group.contains(&node))
         {
             self.outcome = VoteOutcome::Enough;
         } else {
-            self.incumbents.clear();
+            self.prior_writers.clear();
         }
         let has_votes = self.outcome != VoteOutcome::TooFew;
         self.leavers.handle_count(&self.group, has_votes);
@@ -223,14 +223,14 @@ impl Pmxcfs {
         self.awaited = awaited;
     }
 
-    /// Whether the incumbents keep their quorum. They had it together, so `is_chosen` must hold for
+    /// Whether the prior writers keep their quorum. They had it together, so `is_chosen` must hold for
     /// all of them, and it never outlasts the quorum of the ring.
-    fn has_incumbents(&self, votes: &VoteState, is_chosen: impl Fn(u32) -> bool) -> bool {
+    fn has_prior_writers(&self, votes: &VoteState, is_chosen: impl Fn(u32) -> bool) -> bool {
         if mutant!(JoinEndsGroupQuorum) {
             return false;
         }
-        !self.incumbents.is_empty()
-            && self.incumbents.iter().copied().all(is_chosen)
+        !self.prior_writers.is_empty()
+            && self.prior_writers.iter().copied().all(is_chosen)
             && votes.verdict().is_quorate()
     }
 
@@ -256,7 +256,7 @@ impl Pmxcfs {
         };
         let side = self.tally(votes, |node| completion.has_stayed(node));
         if VoteOutcome::of_some(votes, &side) == VoteOutcome::TooFew {
-            return self.has_incumbents(votes, |node| completion.has_stayed(node));
+            return self.has_prior_writers(votes, |node| completion.has_stayed(node));
         }
         // With the vote of a quorum device, either half of a merged ring has enough votes. The old
         // lease (see `follow_lease`) shows that this half has had that vote all along, unless a
@@ -264,7 +264,8 @@ impl Pmxcfs {
         // other half.
         let members = votes.members().iter().map(|member| member.node);
         let mut joined = members.filter(|node| !completion.has_stayed(*node));
-        side.is_decisive() || joined.all(|node| self.has_lease && !exchange.is_incumbent(node))
+        side.is_decisive()
+            || joined.all(|node| self.has_lease && !exchange.had_quorum_at_merge(node))
     }
 
     /// A lease that expires while the token is late is no loss of quorum for pmxcfs. It cannot
@@ -367,8 +368,8 @@ impl Pmxcfs {
 
     fn send_report(&self, gives_up: bool, out: &mut Outbox) {
         let hangs = self.hung.contains(&self.node.get());
-        let is_incumbent = false;
-        let report = (hangs, is_incumbent, gives_up);
+        let is_prior_writer = false;
+        let report = (hangs, is_prior_writer, gives_up);
         let report = codec::encode(Topic::Pmxcfs as u8, &report);
         out.send(OrderedMessage::own(
             Class::Control,

@@ -276,9 +276,11 @@ impl Reporter {
                 .remove(&node)
                 .then_some(NodeEvent::PeerGood { peer: node.get() }),
             LinkEvent::DuplicateNode {
-                incumbent, source, ..
+                established,
+                source,
+                ..
             } => Some(NodeEvent::DuplicateNode {
-                target: incumbent.node.get(),
+                target: established.node.get(),
                 source,
             }),
             LinkEvent::UnrequestedKeys { node } => {

@@ -21,7 +21,7 @@ fn a_clone_at_another_address_is_refused_and_both_sides_know() {
     world.run(ms(1_000));
     for boot in [1, 2] {
         let duplicate = LinkEvent::DuplicateNode {
-            incumbent: member(3, 3),
+            established: member(3, 3),
             refused: BootId(33),
             source: ELSEWHERE,
         };
@@ -39,7 +39,7 @@ fn a_clone_at_another_address_is_refused_and_both_sides_know() {
     assert_eq!(
         world.host(3).take_events(),
         [],
-        "the incumbent notices nothing"
+        "the established incarnation notices nothing"
     );
     let told = world.host(33).take_events();
     let [LinkEvent::Refused { by }] = told[..] else {
@@ -75,7 +75,7 @@ fn a_clone_with_the_same_address_is_refused() {
     world.run(ms(1_000));
     for boot in [1, 2] {
         let duplicate = LinkEvent::DuplicateNode {
-            incumbent: member(3, 3),
+            established: member(3, 3),
             refused: BootId(33),
             source: home(3),
         };
@@ -87,9 +87,9 @@ fn a_clone_with_the_same_address_is_refused() {
 
 #[test]
 fn a_clone_with_the_same_address_is_refused_in_bad_weather() {
-    // Because of losses the incumbent can seem dead once in a while; then the other node stays. But
-    // one of them is refused, and after that the links are stable.
-    let mut incumbents = 0;
+    // Because of losses the established incarnation can seem dead once in a while; then the other
+    // node stays. But one of them is refused, and after that the links are stable.
+    let mut stayed = 0;
     for seed in 0..30 {
         let mut world = World::together(3);
         world.weather = Weather {
@@ -106,11 +106,11 @@ fn a_clone_with_the_same_address_is_refused_in_bad_weather() {
             matches!(refused, (0, 1) | (1, 0)),
             "seed {seed}: {refused:?}"
         );
-        incumbents += refused.1;
+        stayed += refused.1;
     }
     assert!(
-        incumbents >= 27,
-        "the incumbent stayed in only {incumbents} of 30"
+        stayed >= 27,
+        "the established incarnation stayed in only {stayed} of 30"
     );
 }
 
@@ -192,7 +192,7 @@ fn a_node_refuses_its_own_number() {
     let mut world = with_copy_of_node_1();
     world.run(ms(1_000));
     let duplicate = LinkEvent::DuplicateNode {
-        incumbent: member(1, 1),
+        established: member(1, 1),
         refused: BootId(11),
         source: ELSEWHERE,
     };

@@ -36,7 +36,7 @@ fn with_device() -> (Cluster, Client, Client) {
 }
 
 #[test]
-fn the_node_that_had_the_device_during_a_pause_of_the_other_is_incumbent() {
+fn the_node_that_had_the_device_during_a_pause_of_the_other_is_remembered() {
     let (mut cluster, _, second) = with_device();
     cluster.form(&[2]);
     let ring = cluster.ring(2);
@@ -44,8 +44,20 @@ fn the_node_that_had_the_device_during_a_pause_of_the_other_is_incumbent() {
     cluster.settle();
     cluster.form(&[1, 2]);
     cluster.settle();
-    assert!(cluster.nodes[&1].services.votes().unwrap().is_incumbent(2));
-    assert!(!cluster.nodes[&2].services.votes().unwrap().is_incumbent(1));
+    assert!(
+        cluster.nodes[&1]
+            .services
+            .votes()
+            .unwrap()
+            .had_quorum_at_merge(2)
+    );
+    assert!(
+        !cluster.nodes[&2]
+            .services
+            .votes()
+            .unwrap()
+            .had_quorum_at_merge(1)
+    );
 }
 
 /// Whether each node is told "not quorate" before the view in which they merge.

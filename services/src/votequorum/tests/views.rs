@@ -115,7 +115,7 @@ fn a_node_that_was_cut_off_hears_so_before_the_merged_view() {
 }
 
 #[test]
-fn the_side_that_had_quorum_at_the_last_merge_is_incumbent() {
+fn the_side_that_had_quorum_at_the_last_merge_is_remembered() {
     let mut cluster = Cluster::of(options(3));
     let mut merge_after = |sides: &[&[u32]]| {
         for side in sides {
@@ -127,7 +127,7 @@ fn the_side_that_had_quorum_at_the_last_merge_is_incumbent() {
         [1, 2, 3].map(|node| {
             let services = &cluster.nodes[&node].services;
             (1..=3)
-                .filter(|other| services.votes().unwrap().is_incumbent(*other))
+                .filter(|other| services.votes().unwrap().had_quorum_at_merge(*other))
                 .collect::<Vec<_>>()
         })
     };
