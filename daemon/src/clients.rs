@@ -1,8 +1,6 @@
 //! The IPC server: passes clients' requests to the node, and the node's replies and events to
 //! clients.
 
-mod hang_watch;
-
 use std::{
     cmp::Reverse,
     collections::BTreeMap,
@@ -23,7 +21,6 @@ use services::{
 };
 use tracing::warn;
 
-use self::hang_watch::HangWatch;
 use crate::net::Pending;
 
 /// The IPC server as the driver's loop uses it.
@@ -33,9 +30,8 @@ pub(crate) struct Clients {
     /// Replies or events were queued since the last [`flush`](Self::flush).
     unflushed: bool,
     turn: Turn,
-    hang_watch: HangWatch,
-    /// Events were sent since the last [`watch_readers`](Self::watch_readers).
-    has_notified: bool,
+    /// The processes that do not read their messages, at most [`HungClient::LISTED_MAX`].
+    hung: Vec<HungClient>,
 }
 
 /// The cost of the requests in the current turn.
@@ -110,8 +106,7 @@ impl Clients {
             server,
             unflushed: false,
             turn: Turn::new(Instant::now()),
-            hang_watch: HangWatch::default(),
-            has_notified: false,
+            hung: Vec::new(),
         })
     }
 
@@ -186,42 +181,22 @@ impl Clients {
     pub(crate) fn notify(&mut self, client: ClientId, event: &Event) {
         self.server.notify(client, event);
         self.unflushed = true;
-        self.has_notified = true;
         self.turn.events += 1;
     }
 
-    /// When to call [`watch_readers`](Self::watch_readers) at the latest.
-    pub(crate) const fn poll_timeout(&self) -> Option<protocol::Instant> {
-        self.hang_watch.due()
+    /// See [`Server::set_held_bytes`].
+    pub(crate) fn set_held_bytes(&mut self, held: impl Iterator<Item = (ClientId, usize)>) {
+        self.server.set_held_bytes(held);
     }
 
-    /// Checks whether the clients read their messages, if that is due. Returns the processes that
-    /// have just been found hung.
-    pub(crate) fn watch_readers(
-        &mut self,
-        now: protocol::Instant,
-        node: &Executive,
-    ) -> Vec<HungClient> {
-        if std::mem::take(&mut self.has_notified) {
-            self.hang_watch.arm(now);
-        }
-        if self.hang_watch.due().is_none_or(|due| now < due) {
-            return Vec::new();
-        }
-        let known = self.hung();
-        let is_ring_stalled =
-            !node.inspect().ring().is_operational() || node.inspect().ring().silent(now).is_some();
-        self.hang_watch
-            .sample(now, is_ring_stalled, self.server.read_positions());
-        let mut found = self.hung();
-        found.retain(|new| known.iter().all(|old| old.pid != new.pid));
-        found
+    pub(crate) fn hung(&self) -> &[HungClient] {
+        &self.hung
     }
 
-    /// The processes that do not read their messages, at most [`HungClient::LISTED_MAX`].
-    pub(crate) fn hung(&self) -> Vec<HungClient> {
+    /// Takes the clients that do not read their messages. Returns the processes that are new there.
+    pub(crate) fn set_hung(&mut self, clients: Vec<(ClientId, Duration)>) -> Vec<HungClient> {
         let mut hung = Vec::new();
-        for (client, stuck_for) in self.hang_watch.hung() {
+        for (client, stuck_for) in clients {
             if let Some((Credentials { pid, uid, .. }, name)) = self.server.process(client) {
                 hung.push(HungClient {
                     program: name.to_string(),
@@ -235,6 +210,8 @@ impl Clients {
         hung.sort_by_key(|client| (client.uid, client.pid, Reverse(client.unread_ms)));
         hung.dedup_by_key(|client| client.pid);
         hung.truncate(HungClient::LISTED_MAX);
+        let known = std::mem::replace(&mut self.hung, hung.clone());
+        hung.retain(|new| known.iter().all(|old| old.pid != new.pid));
         hung
     }
 

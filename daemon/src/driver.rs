@@ -40,7 +40,6 @@ mod wakeup;
 
 use std::{os::fd::AsFd, sync::Arc, time::Duration};
 
-use api::NodeEvent;
 use protocol::Instant;
 use services::{Executive, executive::NodeInput};
 use tracing::{info, trace};
@@ -166,7 +165,6 @@ impl<'a> Driver<'a> {
             service.watchdog_due(),
             shutdown.deadline(),
             io.reload.poll_timeout(),
-            io.clients.poll_timeout(),
             self.intake.readiness.paused_until(),
             io.store.is_busy().then(|| now + DISK_CHECK_INTERVAL),
             self.startup.due(&io.network),
@@ -186,8 +184,6 @@ impl<'a> Driver<'a> {
             self.executor.take_results(now, &self.wakeup.reset());
         }
         self.startup.advance(now, &mut self.executor);
-        // Before the datagrams and the timers, either of which can start a merge.
-        self.executor.report_unread_view(now);
         let is_behind = self.executor.io.clients.catch_up();
         // Clients' messages are read first, so that they go out with a token that has arrived. If a
         // timer is due, this process may have been paused: then the datagrams that arrived in the
@@ -344,9 +340,6 @@ impl<'a> Driver<'a> {
         }
         let Executor { node, io, .. } = &mut self.executor;
         io.network.confirm_neighbours(now, node.inspect().links());
-        for client in io.clients.watch_readers(now, node) {
-            io.observer.note_own(&NodeEvent::ClientHung(client));
-        }
         self.executor.io.reload.handle_timeout(now);
         self.executor.service.handle_timeout(now);
         self.executor.shutdown.handle_timeout(now);

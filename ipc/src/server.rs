@@ -238,12 +238,21 @@ impl Server {
         }
     }
 
-    /// Whether the client has events to read. This is a hint: the client reports it, and only
-    /// through shared memory.
-    pub fn has_unread_events(&self, client: ClientId) -> bool {
-        self.slots
-            .get(client)
-            .is_some_and(|connection| connection.channel.has_unread_events())
+    /// Sets the memory that the owner takes for events that it has not passed on yet. It counts like
+    /// queued events, so a client can be disconnected here. Clients that are not listed have none.
+    pub fn set_held_bytes(&mut self, held: impl Iterator<Item = (ClientId, usize)>) {
+        self.shared.queued_bytes.held.clear();
+        for (client, bytes) in held {
+            if self.slots.get(client).is_some() {
+                self.shared.queued_bytes.held.push((client, bytes));
+            }
+        }
+        while let Err(cause) = self.shared.has_room_for(0)
+            && let Some(hoarder) = self.hoarder()
+        {
+            self.cut_off(hoarder, cause);
+            self.set_alarm();
+        }
     }
 
     /// How many of the events for a client it has not read, including those that still wait here.
@@ -253,13 +262,6 @@ impl Server {
         self.slots.get(client).map_or(0, |connection| {
             connection.unread_events() + deferred.count() as u64
         })
-    }
-
-    /// The clients that have unread events from a group, each with the number of events that it has
-    /// read so far. A client can misreport its own number.
-    pub fn read_positions(&self) -> impl Iterator<Item = (ClientId, u64)> {
-        let connections = self.slots.values();
-        connections.filter_map(|connection| Some((connection.id, connection.read_position()?)))
     }
 
     /// Whether any events are deferred. If so, the owner should not read input that generates many
@@ -594,17 +596,20 @@ impl Server {
     /// Otherwise a user could spread a backlog over many connections, each smaller than another
     /// user's only connection.
     fn hoarder(&self) -> Option<ClientId> {
+        let backlog = |connection: &Connection| {
+            connection.queue_bytes() + self.shared.queued_bytes.held_for(connection.id)
+        };
         let mut users = BTreeMap::<u32, usize>::new();
         for connection in self.slots.values() {
-            *users.entry(connection.peer.credentials.uid).or_default() += connection.queue_bytes();
+            *users.entry(connection.peer.credentials.uid).or_default() += backlog(connection);
         }
         let (user, _) = users.into_iter().max_by_key(|(_, bytes)| *bytes)?;
         let clients = self
             .slots
             .values()
             .filter(|connection| connection.peer.credentials.uid == user);
-        let most = clients.max_by_key(|connection| connection.queue_bytes())?;
-        (most.queue_bytes() > 0).then_some(most.id)
+        let most = clients.max_by_key(|connection| backlog(connection))?;
+        (backlog(most) > 0).then_some(most.id)
     }
 
     /// Handles all expired deadlines.
@@ -681,6 +686,7 @@ impl Server {
         self.shared
             .queued_bytes
             .remove(connection.watcher(), connection.queue_bytes());
+        self.shared.queued_bytes.held.retain(|it| it.0 != client);
         // The acceptor closes these sockets later. A socket leaves the epoll set by itself only
         // when it is closed.
         let _ = epoll::delete(&self.epoll, &connection.peer.socket);

@@ -30,8 +30,6 @@ pub(crate) struct Quorum {
     clients: BTreeMap<ClientId, Connection>,
     /// The last configuration that was synchronised.
     view: View,
-    /// The last announcement, if it was kept from some clients, and those clients.
-    deferred: Option<(QuorumView, Vec<ClientId>)>,
 }
 
 /// A connected client.
@@ -72,7 +70,6 @@ impl Quorum {
             kind,
             clients: BTreeMap::new(),
             view: View::default(),
-            deferred: None,
         }
     }
 
@@ -119,26 +116,16 @@ impl Quorum {
     }
 
     /// Notifies clients of an announcement by the provider.
-    pub(crate) fn announce(&mut self, current: &QuorumView, out: &mut Outbox) {
-        self.announce_except(current, Vec::new(), out);
-    }
-
-    /// Notifies all clients but these. They are notified by
-    /// [`announce_deferred`](Self::announce_deferred), unless a newer announcement comes first.
-    pub(crate) fn announce_except(
-        &mut self,
-        current: &QuorumView,
-        later: Vec<ClientId>,
-        out: &mut Outbox,
-    ) {
-        self.notify(current, |client| !later.contains(client), out);
-        self.deferred = (!later.is_empty()).then(|| (current.clone(), later));
-    }
-
-    /// Notifies the clients that the last announcement has left out.
-    pub(crate) fn announce_deferred(&mut self, out: &mut Outbox) {
-        if let Some((view, clients)) = self.deferred.take() {
-            self.notify(&view, |client| clients.contains(client), out);
+    pub(crate) fn announce(&self, current: &QuorumView, out: &mut Outbox) {
+        for model in [Model::V1, Model::V0] {
+            for client in self.listeners(model) {
+                // A client that is overruled as quorate learns of a loss through `overrule`, so
+                // that the loss does not overtake its group's events.
+                let connection = self.clients[&client];
+                if current.is_quorate || connection.is_quorate != Some(true) {
+                    out.notify(client, connection.event(current));
+                }
+            }
         }
     }
 
@@ -151,24 +138,6 @@ impl Quorum {
                 && connection.listens
             {
                 out.notify(*client, event(connection.model, &self.view, is_quorate));
-            }
-        }
-    }
-
-    fn notify(
-        &self,
-        current: &QuorumView,
-        is_chosen: impl Fn(&ClientId) -> bool,
-        out: &mut Outbox,
-    ) {
-        for model in [Model::V1, Model::V0] {
-            for client in self.listeners(model).filter(&is_chosen) {
-                // A client that is overruled as quorate learns of a loss through `overrule`, so
-                // that the loss does not overtake its group's events.
-                let connection = self.clients[&client];
-                if current.is_quorate || connection.is_quorate != Some(true) {
-                    out.notify(client, connection.event(current));
-                }
             }
         }
     }

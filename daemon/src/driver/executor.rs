@@ -80,6 +80,10 @@ impl<'a> Executor<'a> {
     /// Carries out all effects of the node, in their order.
     pub(super) fn carry_out(&mut self, now: Instant) {
         loop {
+            // Before the effects, so that an event that was just released does not count twice.
+            self.io
+                .clients
+                .set_held_bytes(self.node.inspect().held_bytes());
             while let Some(effect) = self.node.poll_effect() {
                 self.carry_out_one(now, effect);
             }
@@ -119,14 +123,17 @@ impl<'a> Executor<'a> {
             Effect::Session(session, event) => self.io.admin.tell(session, event),
             Effect::ClaimsChanged => self.io.admin.outdate_claims(),
             Effect::Notify { client, event } => self.io.clients.notify(client, &event),
-            Effect::CountUnread(query) => {
+            Effect::Probe(probe) => {
                 let server = self.io.clients.server();
-                let unread = query
-                    .clients
-                    .iter()
-                    .map(|it| server.unread_events(*it))
-                    .sum();
-                self.done.push_back(Done::Unread(query, unread));
+                let positions = probe.answer(|client| server.unread_events(client));
+                self.done.push_front(Done::Probed(positions));
+            }
+            Effect::Hung(clients) => {
+                for client in self.io.clients.set_hung(clients) {
+                    self.io
+                        .observer
+                        .note_own(&api::NodeEvent::ClientHung(client));
+                }
             }
             Effect::Disconnect { client, cause } => {
                 debug!(client = client.0, %cause, "disconnecting client");
@@ -283,19 +290,6 @@ impl<'a> Executor<'a> {
         }
     }
 
-    /// Tells the node if a client for which it waits has not read its events yet.
-    pub(super) fn report_unread_view(&mut self, now: Instant) {
-        let server = self.io.clients.server();
-        let readers = self.node.inspect().awaited_readers(now);
-        if readers
-            .iter()
-            .any(|client| server.has_unread_events(*client))
-        {
-            self.node.handle(now, NodeInput::ViewUnread);
-            self.carry_out(now);
-        }
-    }
-
     /// Gives the crash notifier a new notice if the current one is outdated.
     pub(super) fn refresh_crash_notice(&mut self) {
         if !self.node.inspect().allows_crash_notice() {
@@ -418,7 +412,7 @@ impl<'a> Executor<'a> {
         );
         io.observer.describe(&mut state);
         io.network.describe(now, &mut state);
-        state.host.hung_clients = io.clients.hung();
+        state.host.hung_clients = io.clients.hung().to_vec();
         state.host.log_error = io.log.error();
         state
     }

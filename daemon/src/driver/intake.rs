@@ -81,7 +81,7 @@ impl Intake {
 fn detect_stream(now: Instant, inputs: &[Input], executor: &mut Executor<'_>) {
     if let [input @ Input::Request { client, .. }] = inputs
         && is_multicast(input)
-        && executor.io.clients.server().has_unread_events(*client)
+        && executor.io.clients.server().unread_events(*client) > 0
     {
         executor.node.expect_multicasts(now);
     }

@@ -23,7 +23,6 @@ use crate::{
         ClientId, ClientStats, CsError, Encode, Event, Incoming, MESSAGE_BYTES_MAX, ProcessName,
         Reply, Request, Service, Sink,
         cpg::{self, ZeroCopy},
-        evs,
     },
     socket::server::Read,
 };
@@ -58,8 +57,6 @@ pub(super) struct Connection {
     flow_control_own: u32,
     backpressure: Backpressure,
     figures: ClientStats,
-    /// The number of events up to and including the last one from a group.
-    last_group_event: u64,
 }
 
 /// Whether the server reads a client's requests. The client is in the server's list of turns in the
@@ -178,16 +175,39 @@ pub(super) struct SharedResources {
     pub(super) queued_bytes: QueuedBytes,
 }
 
+impl SharedResources {
+    /// Whether this many more bytes of events stay within the limit for all clients.
+    pub(super) fn has_room_for(&self, more: usize) -> Result<(), GoneCause> {
+        let bytes = self.queued_bytes.total() + more;
+        let max = self.limits.event_queues_bytes_max;
+        if bytes > max {
+            return Err(GoneCause::EventQueuesFull { bytes, max });
+        }
+        Ok(())
+    }
+}
+
 /// Bytes of queued events.
 #[derive(Debug, Default)]
 pub(super) struct QueuedBytes {
     /// Of all clients.
-    pub(super) all: usize,
+    all: usize,
+    /// Those that the [owner holds](super::Server::set_held_bytes), besides `all`.
+    pub(super) held: Vec<(ClientId, usize)>,
     /// Of each [watcher](Connection::watcher) that has any.
     watchers: BTreeMap<QuotaOwner, usize>,
 }
 
 impl QueuedBytes {
+    pub(super) fn total(&self) -> usize {
+        self.all + self.held.iter().map(|(_, bytes)| bytes).sum::<usize>()
+    }
+
+    pub(super) fn held_for(&self, client: ClientId) -> usize {
+        let held = self.held.iter().find(|(holder, _)| *holder == client);
+        held.map_or(0, |(_, bytes)| *bytes)
+    }
+
     pub(super) fn remove(&mut self, watcher: Option<QuotaOwner>, bytes: usize) {
         self.all -= bytes;
         if let Some(Entry::Occupied(mut own)) = watcher.map(|watcher| self.watchers.entry(watcher))
@@ -250,7 +270,6 @@ impl Connection {
             flow_control_own: 0,
             backpressure: Backpressure::FlowControl,
             figures,
-            last_group_event: 0,
         }
     }
 
@@ -371,16 +390,6 @@ impl Connection {
     /// Whether so many events wait that a millisecond makes no difference to the client.
     fn is_far_behind(&self) -> bool {
         self.queue.len() > FAR_BEHIND_EVENTS
-    }
-
-    /// How many events the client has read. `None` if no event from a group waits for it.
-    pub(super) fn read_position(&self) -> Option<u64> {
-        // This comes first, so that the memory of a client without a group is not touched.
-        if self.last_group_event == 0 || self.state != State::Open {
-            return None;
-        }
-        let read = self.figures.events.saturating_sub(self.unread_events());
-        (read < self.last_group_event).then_some(read)
     }
 
     /// How many events the client has not read. It reads none once the connection is closing.
@@ -550,9 +559,6 @@ impl Connection {
             return Err(GoneCause::EventTooBig { bytes });
         }
         self.figures.events += 1;
-        if is_from_group(event) {
-            self.last_group_event = self.figures.events;
-        }
         // An event must not overtake those that are queued, even if there is room for it.
         if self.queue.is_empty()
             && self.channel.write_event(event, &mut shared.memory)? == Sent::Done
@@ -593,14 +599,7 @@ impl Connection {
                 max,
             });
         }
-        let bytes_all = shared.queued_bytes.all + cost;
-        let max = limits.event_queues_bytes_max;
-        if bytes_all > max {
-            return Err(GoneCause::EventQueuesFull {
-                bytes: bytes_all,
-                max,
-            });
-        }
+        shared.has_room_for(cost)?;
         // Many clients can track the same large value, or be in the same group.
         let shared_from = if matches!(event, Event::Cmap(_)) {
             VALUE_BYTES_SHARED
@@ -615,7 +614,7 @@ impl Connection {
             Queued::Encoded(encoded.into_boxed_slice())
         });
         self.queue_bytes += cost;
-        shared.queued_bytes.all = bytes_all;
+        shared.queued_bytes.all += cost;
         if let Some(user) = self.watcher() {
             shared.queued_bytes.watchers.insert(user, bytes_own);
         }
@@ -688,16 +687,6 @@ impl Connection {
             }
         }
         Doorbells::Rung
-    }
-}
-
-/// Whether other members of a group may be waiting for the client to read this event. A client that
-/// only asks questions gets changes of the ring, too, and need not read them.
-fn is_from_group(event: &Event) -> bool {
-    match event {
-        Event::Cpg(event) => !matches!(event, cpg::Event::TotemConfigurationChange { .. }),
-        Event::Evs(event) => matches!(event, evs::Event::Deliver { .. }),
-        _ => false,
     }
 }
 

@@ -724,34 +724,33 @@ fn a_user_who_only_watches_has_one_small_queue_for_all_connections() {
 }
 
 #[test]
-fn the_read_position_moves_with_each_event_until_none_from_a_group_is_left() {
+fn the_number_of_unread_events_falls_with_each_one_that_is_read() {
     for transport in [Transport::SharedMemory, Transport::Socket] {
         let running = Running::start(&format!("at{transport:?}"), transport, Limits::default());
         let (mut client, id) = running.join();
-        running.with(move |server| {
-            let message = Event::Cpg(cpg::Event::Deliver {
-                group: GroupName::new(b"g").expect("short"),
-                nodeid: 1,
-                pid: 1,
-                message: vec![0; 100].into(),
-            });
-            let ring = Event::Cpg(cpg::Event::TotemConfigurationChange {
-                ring: crate::message::RingId::default(),
-                members: vec![1],
-            });
-            for event in [&message, &message, &ring] {
-                server.notify(id, event);
-            }
-            server.flush();
-        });
-        for expected in [Some((id, 0)), Some((id, 1)), None] {
+        running.deliver(id, 3);
+        for expected in [3, 2, 1] {
             assert_eq!(
-                running.with(|server| server.read_positions().next()),
+                running.with(move |server| server.unread_events(id)),
                 expected
             );
-            assert!(client.events.try_next().expect("alive").is_some());
+            next_event(&mut client);
         }
+        assert_eq!(running.with(move |server| server.unread_events(id)), 0);
     }
+}
+
+#[test]
+fn events_that_the_owner_holds_count_against_the_limit() {
+    let running = Running::start("held", Transport::SharedMemory, small_queue());
+    let (_behind, behind) = running.join();
+    let (_held, held) = running.join();
+    running.with(move |server| server.set_held_bytes([(held, 7_000_000)].into_iter()));
+    // Ten events fit into the ring, so 4 MB are queued.
+    running.deliver(behind, 50);
+    assert!(matches!(running.gone(), (id, GoneCause::EventQueuesFull { .. }) if id == held));
+    running.with(move |server| server.set_held_bytes([(behind, 7_000_000)].into_iter()));
+    assert!(matches!(running.gone(), (id, GoneCause::EventQueuesFull { .. }) if id == behind));
 }
 
 #[test]
@@ -776,34 +775,6 @@ fn an_event_is_signalled_before_the_reply_that_follows_it() {
         )
     });
     assert_eq!(ready, Ok(1));
-}
-
-#[test]
-fn the_server_sees_whether_a_client_has_read_its_events() {
-    let running = Running::start("unread", Transport::SharedMemory, Limits::default());
-    let (mut client, id) = running.join();
-    let has_unread = || running.with(move |server| server.has_unread_events(id));
-    assert!(!has_unread());
-    running.with(move |server| {
-        let group = GroupName::new(b"g").expect("short");
-        let event = Event::Cpg(cpg::Event::Deliver {
-            group,
-            nodeid: 1,
-            pid: 1,
-            message: vec![0; 100].into(),
-        });
-        server.notify(id, &event);
-        server.flush();
-    });
-    assert!(has_unread());
-    while client.events.try_next().expect("alive").is_none() {
-        client
-            .events
-            .readiness()
-            .wait(Some(LONG))
-            .expect("a descriptor");
-    }
-    assert!(!has_unread());
 }
 
 #[test]

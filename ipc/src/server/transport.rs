@@ -263,11 +263,6 @@ impl ClientChannel {
         }
     }
 
-    /// Whether the client has events to read, according to its shared memory.
-    pub(super) fn has_unread_events(&self) -> bool {
-        matches!(self, Self::Rings(rings) if rings.has_unread_events())
-    }
-
     /// How many of the events that were written the client has not read, according to the client.
     pub(super) fn unread_events(&self) -> u32 {
         match self {

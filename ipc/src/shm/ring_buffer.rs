@@ -251,11 +251,6 @@ impl Writer {
         }
     }
 
-    /// Whether the reader reports that it has read all chunks.
-    pub(super) fn is_read(&self) -> bool {
-        self.header.u32(READ_INDEX).load(Ordering::Relaxed) == self.next
-    }
-
     fn free_bytes(&self) -> Result<usize, RingError> {
         let read = self.header.u32(READ_INDEX).load(Ordering::Acquire);
         if self.header.is_broken() {

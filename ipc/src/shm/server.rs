@@ -124,11 +124,6 @@ impl ServerRings {
         self.events.write(event)
     }
 
-    /// Whether the client has events to read. This is reported by the client.
-    pub(crate) fn has_unread_events(&self) -> bool {
-        !self.events.is_read()
-    }
-
     /// The number of events in the ring. The client can write any number here.
     pub(crate) fn unread_events(&self) -> u32 {
         let [_, _, events] = &self.headers;

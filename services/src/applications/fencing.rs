@@ -9,14 +9,13 @@
 //! | the merge waits until that ring's events are read | the same | The controller erases the others' promotion scores. | Debian 12 | `RejoinBeforeRead` |
 //! | a node that the others wait for exits: see [`evictions`] | diskless sbd, an eviction | Its return ends sbd's countdown, but not the others' wait. | Debian 12 | `EvictedNodeRejoins` |
 //! | sbd gets no sign of life, and a view without quorum is an exit | diskless sbd; the view is late, after a pause or a second failure | The countdown starts too late, and ends after that wait. | Debian 12 | `SbdReassuredAfterPause` |
-//! | the fencer's messages wait: see [`fencer_delay`] | diskless sbd, an eviction | With 5 s and 10 s, the wait ends before the reset. | Debian 12 | `FencerNotDelayed` |
+//! | the fencer's messages wait: see [`FENCER_DELAY`] | diskless sbd, an eviction | With 5 s and 10 s, the wait ends before the reset. | Debian 12 | `FencerNotDelayed` |
 //! | a returning quorum waits for stragglers | the same | After a dead switch, the last ports' nodes are reset. | Debian 12 | `StragglersEvicted` |
 //!
 //! Debian 12 has Pacemaker 2.1.5. Pacemaker 3 has run only random rounds, which need not have
 //! reached each behaviour.
 
 mod evictions;
-mod fencer_delay;
 mod view_deadline;
 
 use std::time::Duration;
@@ -28,11 +27,17 @@ use protocol::{Instant, Member, NodeId, mutant};
 use votes::lease::{QuorumLease, RingWatch};
 
 pub(crate) use self::view_deadline::ViewProgress;
-use self::{evictions::Evictions, fencer_delay::FencerDelay, view_deadline::ViewDeadline};
+use self::{evictions::Evictions, view_deadline::ViewDeadline};
 use crate::{
     cfg::Cfg,
     cpg::Cpg,
-    node::{effect::Effect, time_limits::earlier, view::QuorumView},
+    node::{
+        outbox::Outbox,
+        outlet::{Hold, Outlets, Release},
+        rights::Admission,
+        time_limits::earlier,
+        view::QuorumView,
+    },
     quorum::Quorum,
 };
 
@@ -45,6 +50,16 @@ const FENCER_GROUP: &[u8] = b"stonith-ng\0";
 /// After a dead switch, the paths do not all return at the same moment. ARP retries once a second,
 /// and a merge over a link that has just failed can take 3 s.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(4);
+
+/// The head start that diskless sbd gets over Pacemaker's fencer.
+///
+/// With the usual timeouts of 5 s and 10 s, sbd needs all of the time for which the fencer waits.
+/// And it starts to count only when its node has formed a ring and elected a controller. So after
+/// an eviction, the fencer gets its messages a little late, which delays the start of its wait.
+///
+/// Only the fencer is delayed. If the whole view came later, a Pacemaker that is electing its
+/// controller or shutting down would stall for so long that sbd resets its healthy node.
+const FENCER_DELAY: Duration = Duration::from_secs(2);
 
 /// Pacemaker needs about 2 s to start. It may not start at all.
 const CONTROLLER_WAIT: Duration = Duration::from_secs(5);
@@ -61,7 +76,8 @@ pub(crate) struct Fencing {
     /// `None` once the token or a new view has shown what the others did meanwhile.
     pause: Option<Pause>,
     deadline: ViewDeadline,
-    fencer_delay: FencerDelay,
+    /// The end of the [`FENCER_DELAY`].
+    fencer_waits_until: Option<Instant>,
     /// See [`Self::is_silent`].
     silent_until: Option<Instant>,
 }
@@ -84,7 +100,7 @@ impl Fencing {
             evictions: Evictions::default(),
             pause: None,
             deadline: ViewDeadline::default(),
-            fencer_delay: FencerDelay::default(),
+            fencer_waits_until: None,
             silent_until: None,
         }
     }
@@ -174,33 +190,38 @@ impl Fencing {
 
     /// Clients are about to get a view of these members, so none is overdue any more. If it lacks a
     /// node of the last view with quorum, the fencer's delay starts.
-    pub(crate) fn activate(&mut self, now: Instant, members: &[Member], cpg: &Cpg) {
+    pub(crate) fn activate(
+        &mut self,
+        now: Instant,
+        members: &[Member],
+        cpg: &Cpg,
+        outlets: &mut Outlets,
+    ) {
         self.pause = None;
         self.deadline = ViewDeadline::default();
         if mutant!(FencerNotDelayed) {
             return;
         }
         if self.evictions.would_evict(members) {
-            self.fencer_delay.start(now, cpg.listeners_of(FENCER_GROUP));
+            self.fencer_waits_until = Some(now + FENCER_DELAY);
+            // The fencer expects an answer from each peer that it knows of. If it still counted the
+            // lost one, it could wait 72 s for a peer that has started since, and was never asked.
+            // So the change of its group passes.
+            for fencer in cpg.listeners_of(FENCER_GROUP) {
+                outlets.hold(fencer, Hold::Messages);
+            }
         }
     }
 
-    /// Returns the effect, unless it has to wait, or would break the [silence](Self::is_silent).
-    pub(crate) fn filter(&mut self, effect: Effect) -> Option<Effect> {
-        // Alone, this node could win the arbiters' vote against a healthy partner.
-        if self.is_silent() && matches!(effect, Effect::Claim { .. }) {
-            return None;
+    /// Ends the fencer's delay if its time is up.
+    pub(crate) fn release_fencer(&mut self, now: Instant, out: &mut Outbox) {
+        if self.fencer_waits_until.take_if(|at| *at <= now).is_some() {
+            out.release(Release::Hold(Hold::Messages));
         }
-        self.fencer_delay.filter(effect)
-    }
-
-    /// Returns the events whose wait is over.
-    pub(crate) fn release(&mut self, now: Instant) -> Vec<Effect> {
-        self.fencer_delay.release(now)
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        earlier(self.fencer_delay.poll_timeout(), self.silent_until)
+        earlier(self.fencer_waits_until, self.silent_until)
     }
 }
 
@@ -286,13 +307,25 @@ pub(crate) fn allows_crash_notice(mode: FencingMode) -> bool {
     mode == FencingMode::None
 }
 
-/// The clients whose processes do not hear of a lost quorum while the ring cannot deliver. The
-/// controller acts on that by a multicast, which would only wait now, and do harm later.
-pub(crate) fn late_listeners(cpg: &Cpg) -> Vec<ClientId> {
+/// The controller does not hear of a lost quorum while the ring cannot deliver. It acts on that by a
+/// multicast, which would only wait now, and could be outdated and get healthy nodes reset later.
+pub(crate) fn hold_quorum_loss(
+    cpg: &Cpg,
+    quorum: &Quorum,
+    admission: &Admission,
+    outlets: &mut Outlets,
+) {
     if mutant!(ControllerHearsLeaseGap) {
-        return Vec::new();
+        return;
     }
-    cpg.listeners_of(CONTROLLER_GROUP)
+    let controllers = cpg.listeners_of(CONTROLLER_GROUP).into_iter();
+    for pid in controllers.filter_map(|client| admission.pid_of(client)) {
+        for client in quorum.clients() {
+            if admission.pid_of(client) == Some(pid) {
+                outlets.hold(client, Hold::Quorum);
+            }
+        }
+    }
 }
 
 /// The ring's policy for a return after an eviction: these clients read their events first.
@@ -301,11 +334,15 @@ pub(crate) fn late_listeners(cpg: &Cpg) -> Vec<ClientId> {
 /// after the merge, it would erase them on those nodes, too. It sleeps for a second whenever its
 /// updates are pending, so it can read late. Pacemaker 3.0.2 does neither, so this can go with the
 /// support of earlier versions.
-pub(crate) fn readers_before_rejoin(cpg: &Cpg, quorum: &Quorum) -> Vec<ClientId> {
+pub(crate) fn readers_before_rejoin(
+    cpg: &Cpg,
+    quorum: &Quorum,
+    admission: &Admission,
+) -> Vec<ClientId> {
     if mutant!(RejoinBeforeRead) {
         return Vec::new();
     }
     let mut readers = cpg.listeners_of(CONTROLLER_GROUP);
-    readers.extend(quorum.clients());
+    readers.extend(quorum.clients().filter(|client| admission.may_use(*client)));
     readers
 }

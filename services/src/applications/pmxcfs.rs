@@ -33,7 +33,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ipc::message::{ClientId, Event, cpg::Request};
+use ipc::message::{ClientId, cpg::Request};
 use protocol::{
     Instant, NodeId, mutant,
     ring::{Class, Guarantee},
@@ -46,8 +46,9 @@ use crate::{
     cpg::{Cpg, TYPE_SAFE},
     node::{
         codec,
-        effect::{DisconnectCause, UnreadQuery},
+        effect::DisconnectCause,
         outbox::{Action, OrderedMessage, Outbox, Topic},
+        outlet::{Outlets, Release},
         rights::Admission,
         sync::Completion,
     },
@@ -292,20 +293,37 @@ impl Pmxcfs {
         !self.feeds.is_empty()
     }
 
-    /// A process has asked to join the group on this connection. That is how pmxcfs is recognised.
-    pub(crate) fn handle_join(&mut self, client: ClientId, admission: &Admission) {
-        if let Some(pid) = admission.pid_of(client) {
-            self.feeds.insert(pid, Feed::new(pid, client));
-            self.follow_connections(admission);
+    /// A process has joined the group on this connection. That is how pmxcfs is recognised.
+    pub(crate) fn handle_join(
+        &mut self,
+        client: ClientId,
+        admission: &Admission,
+        out: &mut Outbox,
+    ) {
+        if let Some(pid) = admission.pid_of(client)
+            && !self.is_member(client)
+            && let Some(earlier) = self.feeds.insert(pid, Feed::new(client, &mut out.outlets))
+        {
+            out.release(Release::Client(earlier.member()));
         }
+    }
+
+    fn is_member(&self, client: ClientId) -> bool {
+        self.feeds.values().any(|feed| feed.member() == client)
     }
 
     /// A client has connected or disconnected. pmxcfs reopens each of its connections by itself, so
     /// it is forgotten only with the last one.
-    pub(crate) fn follow_connections(&mut self, admission: &Admission) {
+    pub(crate) fn follow_connections(
+        &mut self,
+        admission: &Admission,
+        quorum: &Quorum,
+        outlets: &mut Outlets,
+    ) {
         self.feeds.retain(|&pid, feed| {
-            feed.set_connections(admission.of_process(pid).collect());
-            !feed.connections().is_empty()
+            let is_own = |client: &ClientId| admission.pid_of(*client) == Some(pid);
+            feed.set_trackers(quorum.clients().filter(is_own).collect(), outlets);
+            admission.of_process(pid).next().is_some()
         });
     }
 
@@ -317,28 +335,29 @@ impl Pmxcfs {
         }
         if let Request::Multicast { guarantee, .. } = request
             && self.has_weak_partner
-            && self.feeds.values().any(|feed| feed.is_for(client))
+            && self.is_member(client)
         {
             *guarantee = TYPE_SAFE;
         }
     }
 
-    /// Returns the event, unless it is one of the group for pmxcfs.
-    pub(crate) fn filter(&mut self, client: ClientId, event: Event) -> Option<Event> {
+    /// Notes the quorum with which the new events of the group were delivered.
+    pub(crate) fn observe(&mut self, now: Instant, outlets: &mut Outlets) {
         let may_have_votes = self.may_have_votes();
-        let Some(feed) = self.feeds.values_mut().find(|feed| feed.is_for(client)) else {
-            return Some(event);
-        };
-        feed.push(event, may_have_votes, self.node);
-        None
+        for feed in self.feeds.values_mut() {
+            feed.observe(now, self.node, may_have_votes, outlets);
+        }
     }
 
     /// The events so far are those of a side that has not [survived](Self::survives).
-    pub(crate) fn deny_last_writes(&mut self) {
+    pub(crate) fn deny_last_writes(&mut self, outlets: &mut Outlets) {
+        let mut is_quorate = false;
         if mutant!(LastWritesKeepQuorum) {
-            return self.feeds.values_mut().for_each(|feed| feed.decide(true));
+            is_quorate = true;
         }
-        self.feeds.values_mut().for_each(|feed| feed.decide(false));
+        for feed in self.feeds.values_mut() {
+            feed.decide(is_quorate, outlets);
+        }
     }
 
     /// Sends pmxcfs what it may read now. `is_regular`: the ring is synchronised, and not ending.
@@ -353,7 +372,7 @@ impl Pmxcfs {
         let is_decided = is_regular && self.outcome != VoteOutcome::Undecided;
         for feed in self.feeds.values_mut() {
             if is_decided {
-                feed.decide(may_have_quorum);
+                feed.decide(may_have_quorum, &mut out.outlets);
             }
             // Until the ring and the votes are settled, pmxcfs can lose quorum, but not gain it.
             let is_quorate = may_have_quorum && (is_decided || feed.was_told_quorate());
@@ -387,17 +406,21 @@ impl Pmxcfs {
         }
     }
 
-    /// The daemon has counted the unread events of pmxcfs. `can_read` is false while the ring does
-    /// not deliver: pmxcfs may then be repeating a send that flow control refuses.
-    pub(crate) fn handle_unread(&mut self, query: &UnreadQuery, unread: u64, can_read: bool) {
-        if let Some(feed) = self.feeds.get_mut(&query.pid) {
-            feed.handle_unread(query, unread, can_read);
+    /// See [`Feed::handle_probe`].
+    pub(crate) fn handle_probe(&mut self, now: Instant, can_read: bool, outlets: &Outlets) {
+        for feed in self.feeds.values_mut() {
+            feed.handle_probe(now, can_read, outlets);
         }
     }
 
     /// Disconnects a pmxcfs that has blocked its group for too long. It loses the writes that it has
     /// not read, so the members that have read them must have quorum.
-    pub(crate) fn disconnect_hung(&self, votes: &VoteState, out: &mut Outbox) {
+    pub(crate) fn disconnect_hung(
+        &self,
+        votes: &VoteState,
+        admission: &Admission,
+        out: &mut Outbox,
+    ) {
         if mutant!(HungPmxcfsStays) {
             return;
         }
@@ -408,9 +431,9 @@ impl Pmxcfs {
             let readers = self.tally(votes, |node| !self.hung.contains(&node));
             readers.verdict().is_quorate()
         };
-        for feed in self.feeds.values() {
+        for (&pid, feed) in &self.feeds {
             if feed.hung_for() >= DISCONNECT_AFTER && is_dispensable() {
-                for &client in feed.connections() {
+                for client in admission.of_process(pid) {
                     out.push(Action::Evict(client, DisconnectCause::BlocksGroup));
                 }
             }
@@ -418,8 +441,7 @@ impl Pmxcfs {
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        let feeds = self.feeds.values().filter_map(Feed::poll_timeout);
-        feeds.chain(self.leavers.poll_timeout()).min()
+        self.leavers.poll_timeout()
     }
 }
 

@@ -90,8 +90,6 @@ pub enum NodeInput<'a, 'buffer> {
     // What the node itself has asked for.
     /// An asynchronous effect has completed.
     Done(Done),
-    /// One of the [awaited readers](super::Inspector::awaited_readers) has unread events.
-    ViewUnread,
     /// The time from [`Executive::poll_timeout`] has come.
     Timeout,
 }

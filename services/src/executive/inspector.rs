@@ -45,13 +45,10 @@ impl<'a> Inspector<'a> {
         self.0.links.wants_crash_notice()
     }
 
-    /// The clients that should read their events before this node rejoins the ring that has evicted
-    /// it; usually none. While one has not, submit [`ViewUnread`](super::NodeInput::ViewUnread).
-    pub fn awaited_readers(self, now: Instant) -> Vec<ClientId> {
-        if !self.0.ring.is_about_to_rejoin(now) {
-            return Vec::new();
-        }
-        fencing::readers_before_rejoin(&self.0.services.cpg, &self.0.services.quorum)
+    /// The memory that the node takes for events that it holds back, for each client that has any.
+    /// The node has no limit for that: the daemon counts it with the client's unread events.
+    pub fn held_bytes(self) -> impl Iterator<Item = (ClientId, usize)> {
+        self.0.out.outlets.held_bytes()
     }
 
     /// Whether the other nodes may get a [crash notice](Executive::crash_notice) if the daemon dies.

@@ -51,7 +51,7 @@ impl Single {
                     self.executive
                         .handle(self.now, NodeInput::Done(Done::VotesStored(record)));
                 }
-                Effect::Transmit | Effect::Event(..) => {}
+                Effect::Transmit | Effect::Event(..) | Effect::Probe(_) => {}
                 other => self.effects.push(other),
             }
         }

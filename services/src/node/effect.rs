@@ -16,6 +16,7 @@ use crate::{
     node::{
         codec::ByteString,
         installed_file::{Agreement, InstalledFile},
+        outlet::{ReadPositions, ReadProbe},
         question::{Answers, Asked},
         settings::ExecutiveSettings,
     },
@@ -63,20 +64,8 @@ pub enum Done {
     KeyDrawn(CommandId, Option<KeyProposal>),
     /// [`Effect::Asked`]: this node's answer.
     Answered(Asked, Bytes),
-    /// [`Effect::CountUnread`]: the sum for all its clients.
-    Unread(UnreadQuery, u64),
-}
-
-/// The question how far a process has read its events.
-#[derive(Clone, Debug)]
-pub struct UnreadQuery {
-    /// The connections to look at. A closed one has no unread events.
-    pub clients: Vec<ClientId>,
-    pub(crate) pid: u32,
-    /// The number of events that were sent before the question.
-    pub(crate) sent: u64,
-    /// The planned time since the last question.
-    pub(crate) interval: std::time::Duration,
+    /// [`Effect::Probe`].
+    Probed(ReadPositions),
 }
 
 /// What a change needs done with the configuration file and the key file.
@@ -266,9 +255,6 @@ pub enum DisconnectCause {
     /// The other members of its group wait for it, and have quorum without it.
     #[error("the client has not read a change of its group for 15 s, and blocks the other nodes")]
     BlocksGroup,
-    /// Too many events wait for it.
-    #[error("the client has too many unread events")]
-    TooFarBehind,
     /// The node leaves the ring; all clients are disconnected first.
     #[error("the node is leaving")]
     Leaving,
@@ -279,7 +265,7 @@ impl DisconnectCause {
     pub fn is_fault(self) -> bool {
         matches!(
             self,
-            Self::IgnoresFlowControl | Self::MessageTooBig | Self::BlocksGroup | Self::TooFarBehind
+            Self::IgnoresFlowControl | Self::MessageTooBig | Self::BlocksGroup
         )
     }
 }
@@ -315,8 +301,12 @@ pub enum Effect {
     /// Put the secret of this arbiter on stable storage off the event loop, where the next load of
     /// the configuration finds it. Then submit [`Done::ArbiterSecretStored`].
     StoreArbiterSecret(ArbiterKeyId, ArbiterSecret),
-    /// Count the events that these clients have not read, and submit [`Done::Unread`].
-    CountUnread(UnreadQuery),
+    /// [Answer](ReadProbe::answer) at once how far the clients have read, and submit
+    /// [`Done::Probed`] before any other input.
+    Probe(ReadProbe),
+    /// These clients have stopped reading the messages of their groups, for this long. It replaces
+    /// the last list.
+    Hung(Vec<(ClientId, std::time::Duration)>),
     /// Answer a client's request.
     Reply {
         /// The client.

@@ -136,10 +136,10 @@ impl Admission {
         self.callers.remove(&client);
     }
 
-    /// All connections of the processes that have these connections, as far as their ids are known.
-    pub(crate) fn of_same_processes(&self, clients: &[ClientId]) -> Vec<ClientId> {
-        let pids = clients.iter().filter_map(|client| self.pid_of(*client));
-        pids.flat_map(|pid| self.of_process(pid)).collect()
+    /// Whether a client may do more than read, and is so trusted with the node's availability.
+    pub(crate) fn may_use(&self, client: ClientId) -> bool {
+        let caller = self.callers.get(&client);
+        caller.is_some_and(|caller| caller.right >= Right::Use)
     }
 
     /// The id of a client's process, unless that is in a PID namespace which the daemon cannot see.

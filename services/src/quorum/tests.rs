@@ -206,20 +206,3 @@ fn without_a_provider_every_partition_is_quorate_and_is_told_its_members() {
     );
     assert_eq!(*view.members, [1]);
 }
-
-#[test]
-fn a_deferred_announcement_comes_once_unless_a_newer_one_replaces_it() {
-    for is_replaced in [false, true] {
-        let (mut quorum, ..) = listening(true, 0, TrackFlags::CHANGES_ONLY.0);
-        let mut out = Outbox::default();
-        quorum.announce_except(&announcement(false), vec![CLIENT], &mut out);
-        assert_eq!(out.len(), 0);
-        if is_replaced {
-            quorum.announce(&announcement(true), &mut out);
-        }
-        quorum.announce_deferred(&mut out);
-        quorum.announce_deferred(&mut out);
-        let QuorumView { view, is_quorate } = announcement(is_replaced);
-        assert_eq!(events(out), [event(Model::V0, &view, is_quorate)]);
-    }
-}

@@ -10,7 +10,7 @@ use protocol::Instant;
 use votes::lease::{QuorumLease, RingWatch, with_margin};
 
 /// A minority's view may come this much later than the majority's. The
-/// [fencer's delay](super::fencer_delay) makes up for that.
+/// [fencer's delay](super::FENCER_DELAY) makes up for that.
 const VIEW_LAG_MAX: Duration = Duration::from_millis(1_500);
 
 /// How far the view of the installed ring has come.

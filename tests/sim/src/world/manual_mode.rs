@@ -74,6 +74,8 @@ impl World {
                 Effect::StoreVotes { record, votes } => {
                     node.disk.store(Write::Votes(record, votes));
                 }
+                Effect::Probe(probe) => self.answer_probe(probe, executive, self.now),
+                Effect::Hung(_) => {}
                 other => node.effects.push(other),
             }
             if let Some(done) = self.nodes[index].disk.complete() {

@@ -3,11 +3,11 @@
 //! Events wait in the connection until the model reads them, so it can be slow, hang, or read its
 //! connections in another order than the daemon has written them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ipc::message::{ClientId, Event, Reply, Request, Service};
 use protocol::Instant;
-use services::executive::{ClientProcess, Done, Effect, NodeInput};
+use services::executive::{ClientProcess, Done, Effect, Executive, NodeInput, ReadProbe};
 
 use super::World;
 use crate::node::ClientInput;
@@ -16,6 +16,8 @@ use crate::node::ClientInput;
 #[derive(Debug, Default)]
 pub(super) struct Programs {
     connections: BTreeMap<ClientId, Connection>,
+    /// See [`World::set_reading`].
+    asleep: BTreeSet<ClientId>,
     /// Something has come since the last [`World::run_until_news`].
     has_news: bool,
 }
@@ -101,9 +103,23 @@ impl World {
         }
     }
 
-    pub(super) fn has_unread_events(&self, client: ClientId) -> bool {
-        let connection = self.programs.connections.get(&client);
-        connection.is_some_and(|it| !it.events.is_empty())
+    /// In a manual world, makes this client of each node stop reading its events, or catch up.
+    pub fn set_reading(&mut self, client: ClientId, is_reading: bool) {
+        if is_reading {
+            self.programs.asleep.remove(&client);
+        } else {
+            self.programs.asleep.insert(client);
+        }
+    }
+
+    /// Tells a node how far its clients have read. All but these programs read at once.
+    pub(super) fn answer_probe(&self, probe: ReadProbe, executive: &mut Executive, now: Instant) {
+        let positions = probe.answer(|client| match self.programs.connections.get(&client) {
+            Some(connection) => connection.events.len() as u64,
+            None if self.programs.asleep.contains(&client) => u64::MAX,
+            None => 0,
+        });
+        executive.handle(now, NodeInput::Done(Done::Probed(positions)));
     }
 
     fn pass_input(&mut self, client: ClientId, input: ClientInput) {
@@ -115,7 +131,7 @@ impl World {
     }
 
     /// Carries out an effect for these connections. Returns any other.
-    pub(super) fn on_programs(&mut self, node: usize, effect: Effect) -> Option<Effect> {
+    pub(super) fn on_programs(&mut self, effect: Effect) -> Option<Effect> {
         let connections = &mut self.programs.connections;
         match effect {
             Effect::Reply { client, reply } if is_program(client) => {
@@ -126,11 +142,6 @@ impl World {
             }
             Effect::Disconnect { client, .. } if is_program(client) => {
                 connections.remove(&client);
-            }
-            Effect::CountUnread(query) => {
-                let asked = query.clients.iter().filter_map(|it| connections.get(it));
-                let unread = asked.map(|it| it.events.len() as u64).sum();
-                self.nodes[node].done.push_back(Done::Unread(query, unread));
             }
             effect => return Some(effect),
         }

@@ -101,10 +101,6 @@ impl World {
     }
 
     fn work(&mut self, index: usize, executive: &mut Executive, now: Instant) -> Running {
-        let readers = executive.inspect().awaited_readers(now);
-        if readers.iter().any(|client| self.has_unread_events(*client)) {
-            executive.handle(now, NodeInput::ViewUnread);
-        }
         // A node that has just started may have effects before its first input.
         if let ended @ Running::No(_) = self.carry_out(index, executive) {
             return ended;
@@ -321,7 +317,16 @@ impl World {
                 continue;
             }
 
-            let Some(effect) = self.on_programs(index, effect) else {
+            // Neither does a probe, nor what follows from it for the status.
+            let effect = match effect {
+                Effect::Probe(probe) => {
+                    self.answer_probe(probe, executive, self.nodes[index].latest);
+                    continue;
+                }
+                Effect::Hung(_) => continue,
+                effect => effect,
+            };
+            let Some(effect) = self.on_programs(effect) else {
                 continue;
             };
             match &effect {
@@ -356,7 +361,7 @@ impl World {
             match effect {
                 Effect::Transmit => self.transmit(index, executive),
                 Effect::Session(session, event) => self.sessions.events.push((session, event)),
-                Effect::CountUnread(_) => unreachable!("handled for the programs"),
+                Effect::Probe(_) | Effect::Hung(_) => unreachable!("handled above"),
                 Effect::ClaimsChanged => {}
                 Effect::StoreArbiterSecret(..) => unreachable!("all nodes have the secrets"),
                 Effect::Claim { to, datagram } => self.send_claim(index, to, &datagram),

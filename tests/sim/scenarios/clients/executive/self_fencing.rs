@@ -365,17 +365,14 @@ fn an_orderly_stop_delays_nothing() {
 fn an_evicted_node_merges_when_its_pacemaker_has_read_of_the_loss() {
     const STEP_MS: u64 = 10;
     // When the controller reads, and when the node must be back. The last one hangs.
-    for (reads_ms, expected_ms) in [
-        (0, 0..1_000),
-        (1_000, 1_100..1_500),
-        (u64::MAX, 3_000..4_000),
+    for (reader, reads_ms, expected_ms) in [
+        (CONTROLLER, 0, 0..1_000),
+        (CONTROLLER, 1_000, 1_100..1_500),
+        (CONTROLLER_CPG, 1_000, 1_100..1_500),
+        (CONTROLLER, u64::MAX, 3_000..4_000),
     ] {
-        let mut net = cluster(3);
-        net.with(1, |executive, now| {
-            let joined = ClientChange::Joined(Service::Quorum, ClientProcess::ROOT);
-            executive.handle(now, NodeInput::Client(CONTROLLER, joined));
-            executive.handle(now, NodeInput::SbdHasDisk);
-        });
+        let mut net = with_trackers();
+        net.world.set_reading(reader, reads_ms == 0);
         net.pause(1, Duration::from_secs(9));
         let mut elapsed_ms = 0;
         while net
@@ -388,12 +385,7 @@ fn an_evicted_node_merges_when_its_pacemaker_has_read_of_the_loss() {
             < 3
             && elapsed_ms < expected_ms.end
         {
-            net.with(1, |executive, now| {
-                if elapsed_ms < reads_ms && executive.inspect().awaited_readers(now) == [CONTROLLER]
-                {
-                    executive.handle(now, NodeInput::ViewUnread);
-                }
-            });
+            net.world.set_reading(reader, elapsed_ms >= reads_ms);
             net.run_for(Duration::from_millis(STEP_MS));
             elapsed_ms += STEP_MS;
         }
@@ -488,21 +480,5 @@ fn the_controller_hears_of_each_view_but_not_of_a_gap_in_the_lease() {
             gaps > 0,
             "no fault ended between the lease and the eviction"
         );
-    }
-}
-
-#[test]
-fn a_merge_after_an_eviction_also_waits_for_the_group_events_of_the_controller() {
-    let mut net = with_trackers();
-    net.pause(1, Duration::from_secs(9));
-    let deadline = net.now() + SETTLED;
-    while !net
-        .executive(1)
-        .inspect()
-        .awaited_readers(net.now())
-        .contains(&CONTROLLER_CPG)
-    {
-        assert!(net.now() < deadline, "the connection is never awaited");
-        net.run_for(Duration::from_millis(10));
     }
 }
