@@ -16,16 +16,12 @@
 //!
 //! Invariant: any two groups that can write have a member in common, as far as any two partitions
 //! with quorum have a Proxmox host in common.
-//!
-//! A Proxmox host reports in each sync, and whenever it changes, whether its pmxcfs hangs. That is
-//! one byte, 0 or 1. In a sync, a second byte of 1 says that it could write until now. A third byte of 1 says
-//! that nobody should wait for its pmxcfs any longer. In a sync, a [`leavers::SyncReport`] follows in
-//! postcard's format. A later release may append fields.
 
 mod feed;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
 mod leavers;
+mod report;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -41,7 +37,11 @@ use protocol::{
 use tracing::info;
 use votes::{Tally, VoteState, lease::QuorumLease};
 
-use self::{feed::Feed, leavers::Leavers};
+use self::{
+    feed::Feed,
+    leavers::Leavers,
+    report::{HostReport, HostUpdate},
+};
 use crate::{
     cpg::{Cpg, TYPE_SAFE},
     node::{
@@ -134,34 +134,45 @@ impl Pmxcfs {
         self.prior_writers.clear();
         let had_votes = self.outcome != VoteOutcome::TooFew;
         let leavers = self.leavers.begin_sync(this, &self.group, had_votes);
-        // Its pmxcfs could write until now, and the ring has lost no member.
-        let is_prior_writer = is_intact && self.has_lease && self.may_have_votes();
-        let hangs = u8::from(self.hung.contains(&this));
-        let gives_up = false;
-        let rest = (is_prior_writer, gives_up, leavers);
-        self.is_host().then(|| codec::encode(hangs, &rest))
+        let report = HostReport {
+            hangs: self.hung.contains(&this),
+            is_prior_writer: is_intact && self.has_lease && self.may_have_votes(),
+            leavers,
+        };
+        let encode = || {
+            postcard::to_stdvec(&report)
+                .expect("it has no lists")
+                .into()
+        };
+        self.hosts.contains(&this).then(encode)
     }
 
-    fn is_host(&self) -> bool {
-        self.hosts.contains(&self.node.get())
-    }
-
-    /// Takes a member's report, from a sync or from a message.
-    pub(crate) fn handle_report(&mut self, sender: NodeId, report: &[u8]) {
-        if report.get(1) == Some(&1) {
+    /// Takes a member's part of the sync. Even a malformed one shows that it has Proxmox.
+    pub(crate) fn stage(&mut self, sender: NodeId, data: &[u8]) {
+        let report: HostReport = postcard::from_bytes(data).unwrap_or_default();
+        if report.is_prior_writer {
             self.prior_writers.insert(sender.get());
         }
-        if report.get(2) == Some(&1) {
+        self.leavers.handle_report(sender.get(), report.leavers);
+        self.note_host(sender, report.hangs);
+    }
+
+    /// Takes an ordered message of a member.
+    pub(crate) fn handle_message(&mut self, sender: NodeId, message: &[u8]) {
+        let Ok(HostUpdate { hangs, gives_up }) = codec::decode(message) else {
+            return;
+        };
+        if gives_up {
             self.leavers.handle_given_up(sender.get());
         }
-        let rest = report.get(3..).unwrap_or_default();
-        if let Ok(leavers) = postcard::from_bytes(rest) {
-            self.leavers.handle_report(sender.get(), leavers);
-        }
+        self.note_host(sender, hangs);
+    }
+
+    fn note_host(&mut self, sender: NodeId, hangs: bool) {
         // This node's own report may be outdated when it comes back.
         if sender != self.node {
             self.hosts.insert(sender.get());
-            self.set_hung(sender, report.first() != Some(&0));
+            self.set_hung(sender, hangs);
         }
     }
 
@@ -381,20 +392,13 @@ impl Pmxcfs {
         let hangs = self.feeds.values().any(|it| it.hung_for() >= REPORT_AFTER);
         let gives_up = self.leavers.poll_give_up(now, self.node.get());
         if self.set_hung(self.node, hangs) || gives_up {
-            self.send_report(gives_up, out);
+            let update = codec::encode(Topic::Applications as u8, &HostUpdate { hangs, gives_up });
+            out.send(OrderedMessage::own(
+                Class::Control,
+                Guarantee::Agreed,
+                update,
+            ));
         }
-    }
-
-    fn send_report(&self, gives_up: bool, out: &mut Outbox) {
-        let hangs = self.hung.contains(&self.node.get());
-        let is_prior_writer = false;
-        let report = (hangs, is_prior_writer, gives_up);
-        let report = codec::encode(Topic::Pmxcfs as u8, &report);
-        out.send(OrderedMessage::own(
-            Class::Control,
-            Guarantee::Agreed,
-            report,
-        ));
     }
 
     /// Returns whether that is news.

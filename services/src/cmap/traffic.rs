@@ -72,7 +72,7 @@ impl Traffic {
             Topic::Evs => (Service::Evs, *message.get(1)?),
             Topic::Cmap => (Service::Cmap, *message.get(1)?),
             // These belong to no service that corosync has.
-            Topic::Query | Topic::Sessions | Topic::Pmxcfs => return None,
+            Topic::Query | Topic::Sessions | Topic::Applications => return None,
         };
         let index = Service::ALL.iter().position(|&other| other == service)?;
         self.changed = true;

@@ -27,11 +27,11 @@ pub(super) struct Leavers {
 }
 
 /// What a member says in a sync.
-#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
-pub(super) struct SyncReport {
+#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
+pub(super) struct LeaverReport {
     /// Whether it is a leaver, if its pmxcfs is not in the group.
-    is_writer: bool,
-    had_votes: bool,
+    pub(super) is_writer: bool,
+    pub(super) had_votes: bool,
 }
 
 impl Leavers {
@@ -41,18 +41,18 @@ impl Leavers {
     }
 
     /// Forgets all but `this` node, whose timer keeps running.
-    pub(super) fn begin_sync(&mut self, this: u32, group: &[u32], had_votes: bool) -> SyncReport {
+    pub(super) fn begin_sync(&mut self, this: u32, group: &[u32], had_votes: bool) -> LeaverReport {
         self.writers.extend(group);
         self.writers.retain(|node| *node == this);
         self.nodes.retain(|node| *node == this);
         self.had_votes = false;
-        SyncReport {
+        LeaverReport {
             is_writer: self.writers.contains(&this) || self.nodes.contains(&this),
             had_votes,
         }
     }
 
-    pub(super) fn handle_report(&mut self, sender: u32, report: SyncReport) {
+    pub(super) fn handle_report(&mut self, sender: u32, report: LeaverReport) {
         if report.is_writer {
             self.add_writer(sender);
         }
