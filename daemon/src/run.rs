@@ -14,7 +14,7 @@ use protocol::{BootId, RingSeq, ring::Boot};
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use services::{
     Executive,
-    executive::{ConfigureReason, NodeInput},
+    executive::{ConfigureReason, HostFact, NodeInput},
 };
 use tracing::{info, warn};
 
@@ -197,16 +197,16 @@ fn start(
     node.handle(now, NodeInput::Supervisor(manager.supervisor()));
     // Only now: sbd starts and stops with this daemon, so a later edit of its file is not in use.
     if Sbd::of_this_machine().is_some_and(|sbd| !sbd.is_diskless) {
-        node.handle(now, NodeInput::SbdHasDisk);
+        node.handle(now, NodeInput::Host(HostFact::SbdHasDisk));
     }
     if std::env::var_os("COROSYNC_ENDED_UNDER_PACEMAKER").is_some_and(|value| value == "yes") {
-        node.handle(now, NodeInput::EndedUnderPacemaker);
+        node.handle(now, NodeInput::Host(HostFact::EndedUnderPacemaker));
     }
     // pmxcfs connects only to the machine's main instance.
     #[expect(clippy::disallowed_methods, reason = "the loop has not started yet")]
     let has_pmxcfs = std::path::Path::new(config::unit::PMXCFS).exists();
     if has_pmxcfs && config.ipc.instance.is_none() {
-        node.handle(now, NodeInput::ProxmoxInstalled);
+        node.handle(now, NodeInput::Host(HostFact::ProxmoxInstalled));
     }
     node.handle(now, NodeInput::Configure(ConfigureReason::Start, entries));
     let system = config.system.clone();

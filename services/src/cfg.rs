@@ -25,13 +25,11 @@ use self::{
     node_table::NodeTable,
     shutdown::{ShutdownDecision, ShutdownPoll},
 };
-use crate::{
-    applications::dlm::DlmUse,
-    node::{
-        effect::{DisconnectCause, Effect},
-        outbox::{Action, Outbox, RingNeed},
-        settings::ExecutiveSettings,
-    },
+use crate::node::{
+    dependents::Dependents,
+    effect::{DisconnectCause, Effect},
+    outbox::{Action, Outbox, RingNeed},
+    settings::ExecutiveSettings,
 };
 
 /// The cfg service of one node.
@@ -133,7 +131,7 @@ impl Cfg {
         now: Instant,
         client: ClientId,
         request: Request,
-        dlm: &DlmUse,
+        dependents: &Dependents,
         out: &mut Outbox,
     ) {
         if !self.clients.contains_key(&client) {
@@ -155,7 +153,7 @@ impl Cfg {
             // Current versions of corosync do not support it either.
             Request::RingReenable => Reply::Command(Command::RingReenable, CsError::NotSupported),
             Request::TryShutdown { flags } => {
-                return self.try_shutdown(now, client, flags, dlm, out);
+                return self.try_shutdown(now, client, flags, dependents, out);
             }
             Request::ReplyToShutdown { agrees } => {
                 let asked = self.shutdown.is_some();
@@ -196,7 +194,7 @@ impl Cfg {
         now: Instant,
         client: ClientId,
         flags: u32,
-        dlm: &DlmUse,
+        dependents: &Dependents,
         out: &mut Outbox,
     ) {
         let answer = |error| AnyReply::Cfg(Reply::Command(Command::TryShutdown, error));
@@ -213,7 +211,7 @@ impl Cfg {
             return out.reply(client, answer(CsError::Exist));
         }
         if kind == Shutdown::Request
-            && let Some(reason) = dlm.objection_to_stop()
+            && let Some(reason) = dependents.application.to_stop()
         {
             info!(reason, "shutdown refused");
             return out.reply(client, answer(CsError::Busy));

@@ -48,7 +48,6 @@ use self::{
     process::{FragmentCheck, FragmentError, ProcessId},
 };
 use crate::{
-    applications::dlm::DlmUse,
     event::client_ring,
     node::{
         effect::DisconnectCause,
@@ -133,17 +132,19 @@ impl Cpg {
         self.groups.memberships(self.node)
     }
 
-    /// What the groups show of the kernel's DLM.
-    pub(crate) fn dlm_use(&self) -> DlmUse {
-        let members = self
-            .groups
-            .starting_with(DlmUse::GROUP_PREFIX)
-            .flat_map(|group| {
-                group
-                    .members()
-                    .map(move |member| (group.name().as_bytes(), member.node.get()))
-            });
-        DlmUse::of(self.node.get(), members)
+    pub(crate) fn node(&self) -> NodeId {
+        self.node
+    }
+
+    /// The group and the node of each member of the groups whose names begin with `prefix`.
+    pub(crate) fn members_of_groups<'a>(
+        &'a self,
+        prefix: &'a [u8],
+    ) -> impl Iterator<Item = (&'a [u8], NodeId)> {
+        self.groups.starting_with(prefix).flat_map(|group| {
+            let name = group.name().as_bytes();
+            group.members().map(move |member| (name, member.node))
+        })
     }
 
     /// The node of each member of a group.

@@ -10,9 +10,9 @@
 //! |---|---|
 //! | connects the links, the ring and the services | [`executive`] |
 //! | routes deliveries and requests to the services | `dispatch` |
-//! | what the daemon does for Pacemaker and sbd, and for Proxmox VE | `fencing`, `pmxcfs` |
+//! | what the daemon does for particular programs | `applications` |
 //! | the services | `admin`, `cfg`, `change`, `cmap`, `cpg`, `evs`, `quorum`, `sessions`, `votequorum` |
-//! | what all services share | `node`, `dlm`, [`event`], [`text`] |
+//! | what all services share | `node`, [`event`], [`text`] |
 
 #![forbid(unsafe_code)]
 

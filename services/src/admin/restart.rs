@@ -136,8 +136,8 @@ impl Restarts {
                  /usr/share/doc/corosync-rs/installing.md",
             ),
         };
-        // The DLM's objection overrides an agreement, and replaces the text of a plain refusal.
-        let answer = match (answer, dependents.dlm.objection_to_stop()) {
+        // An objection overrides an agreement, and replaces the text of a plain refusal.
+        let answer = match (answer, dependents.application.to_stop()) {
             (RestartAnswer::Agreed | RestartAnswer::Refused(_), Some(reason)) => {
                 RestartAnswer::Refused(reason)
             }

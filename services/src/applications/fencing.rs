@@ -26,7 +26,7 @@ use ipc::message::ClientId;
 use protocol::{Instant, Member, NodeId, mutant};
 use votes::lease::{QuorumLease, RingWatch};
 
-pub(crate) use self::view_deadline::ViewProgress;
+pub(super) use self::view_deadline::ViewProgress;
 use self::{evictions::Evictions, view_deadline::ViewDeadline};
 use crate::{
     cfg::Cfg,
@@ -66,12 +66,12 @@ const CONTROLLER_WAIT: Duration = Duration::from_secs(5);
 
 /// One node's part in these rules.
 #[derive(Debug)]
-pub(crate) struct Fencing {
+pub(super) struct Fencing {
     node: NodeId,
     /// The local sbd is known to have a disk, through which the others can reset this node.
     sbd_has_disk: bool,
-    /// Pacemaker was running after the last input: see [`Self::has_pacemaker`].
-    had_pacemaker: bool,
+    /// What [`Self::watch_clients`] has last seen.
+    mode: FencingMode,
     evictions: Evictions,
     /// `None` once the token or a new view has shown what the others did meanwhile.
     pause: Option<Pause>,
@@ -92,11 +92,11 @@ struct Pause {
 
 /// What runs on this node.
 impl Fencing {
-    pub(crate) fn new(node: NodeId) -> Self {
+    pub(super) fn new(node: NodeId) -> Self {
         Self {
             node,
             sbd_has_disk: false,
-            had_pacemaker: false,
+            mode: FencingMode::None,
             evictions: Evictions::default(),
             pause: None,
             deadline: ViewDeadline::default(),
@@ -105,49 +105,59 @@ impl Fencing {
         }
     }
 
-    pub(crate) fn set_sbd_has_disk(&mut self) {
+    pub(super) fn set_sbd_has_disk(&mut self) {
         self.sbd_has_disk = true;
-    }
-
-    /// Follows each input of the node.
-    pub(crate) fn watch_pacemaker(&mut self, cpg: &Cpg, cfg: &Cfg) {
-        self.had_pacemaker = self.has_pacemaker(cpg, cfg);
     }
 
     /// Pacemaker's main process tracks shutdowns, which needs the right to manage. Its controller
     /// and the resources can outlive it. A controller alone proves nothing, because it is not
     /// privileged, and any user of the cluster can join its group.
-    fn has_pacemaker(&self, cpg: &Cpg, cfg: &Cfg) -> bool {
-        cfg.trackers() > 0 || (self.had_pacemaker && self.is_in(CONTROLLER_GROUP, cpg))
-    }
-
-    fn is_in(&self, group: &[u8], cpg: &Cpg) -> bool {
-        cpg.nodes_in(group).any(|node| node == self.node)
-    }
-
-    pub(crate) fn mode(&self, cpg: &Cpg, cfg: &Cfg) -> FencingMode {
-        let has_diskless_sbd = !self.sbd_has_disk && self.is_in(SBD_GROUP, cpg);
-        match (self.has_pacemaker(cpg, cfg), has_diskless_sbd) {
+    pub(super) fn watch_clients(&mut self, cpg: &Cpg, cfg: &Cfg) {
+        let is_in = |group| cpg.nodes_in(group).any(|node| node == self.node);
+        let has_pacemaker = cfg.trackers() > 0 || (self.has_pacemaker() && is_in(CONTROLLER_GROUP));
+        let has_diskless_sbd = !self.sbd_has_disk && is_in(SBD_GROUP);
+        self.mode = match (has_pacemaker, has_diskless_sbd) {
             (false, false) => FencingMode::None,
             (false, true) => FencingMode::DisklessSbd,
             (true, false) => FencingMode::Pacemaker,
             (true, true) => FencingMode::PacemakerWithDisklessSbd,
-        }
+        };
+    }
+
+    pub(super) fn mode(&self) -> FencingMode {
+        self.mode
+    }
+
+    fn has_pacemaker(&self) -> bool {
+        matches!(
+            self.mode,
+            FencingMode::Pacemaker | FencingMode::PacemakerWithDisklessSbd
+        )
     }
 
     /// Whether resources may run here that only a reset by diskless sbd would stop in time. A
     /// Pacemaker that never had quorum runs none.
-    fn relies_on_reset(&self, mode: FencingMode) -> bool {
-        mode == FencingMode::PacemakerWithDisklessSbd && self.evictions.has_had_quorum()
+    fn relies_on_reset(&self) -> bool {
+        self.mode == FencingMode::PacemakerWithDisklessSbd && self.evictions.has_had_quorum()
     }
 
-    /// Clients have been told this view.
-    pub(crate) fn handle_view(&mut self, mode: FencingMode, view: &QuorumView) {
-        let has_pacemaker = matches!(
-            mode,
-            FencingMode::Pacemaker | FencingMode::PacemakerWithDisklessSbd
-        );
-        self.evictions.handle_view(view, has_pacemaker);
+    /// Clients are told this view.
+    pub(super) fn handle_view(&mut self, view: &QuorumView) {
+        self.evictions.handle_view(view, self.has_pacemaker());
+    }
+
+    /// Ends the fencer's delay and the [silence](Self::is_silent), if their time is up.
+    pub(super) fn end_waits(&mut self, now: Instant, cpg: &Cpg, out: &mut Outbox) {
+        if self.fencer_waits_until.take_if(|at| *at <= now).is_some() {
+            out.release(Release::Hold(Hold::Messages));
+        }
+        // A silent node is alone in its ring, so any controller in the group is its own.
+        self.silent_until
+            .take_if(|until| *until <= now || cpg.nodes_in(CONTROLLER_GROUP).next().is_some());
+    }
+
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        earlier(self.fencer_waits_until, self.silent_until)
     }
 }
 
@@ -155,13 +165,9 @@ impl Fencing {
 impl Fencing {
     /// This node's part of a sync, if it relies on diskless sbd. `quorate_side`: the members that
     /// have stayed with it, if they still have quorum.
-    pub(crate) fn begin_sync(
-        &mut self,
-        mode: FencingMode,
-        quorate_side: Option<&[Member]>,
-    ) -> Option<Bytes> {
+    pub(super) fn begin_sync(&mut self, quorate_side: Option<&[Member]>) -> Option<Bytes> {
         self.evictions.begin_sync();
-        if !self.relies_on_reset(mode) {
+        if !self.relies_on_reset() {
             return None;
         }
         self.evictions.report(quorate_side)
@@ -169,7 +175,7 @@ impl Fencing {
 
     /// Takes a member's part of the sync. Returns the members that it shows to be evicted. They
     /// must exit, and the sync must not complete with them.
-    pub(crate) fn stage(&mut self, sender: NodeId, data: &[u8]) -> Vec<NodeId> {
+    pub(super) fn stage(&mut self, sender: NodeId, data: &[u8]) -> Vec<NodeId> {
         let evicted = self.evictions.stage(sender, data);
         if mutant!(EvictedNodeRejoins) {
             return Vec::new();
@@ -179,7 +185,7 @@ impl Fencing {
 
     /// How long a ring of these members waits before it regains quorum, because the nodes that are
     /// missing then have to reset. All members get the same result.
-    pub(crate) fn straggler_wait(&self, members: &[Member]) -> Option<Duration> {
+    pub(super) fn straggler_wait(&self, members: &[Member]) -> Option<Duration> {
         if mutant!(StragglersEvicted) {
             return None;
         }
@@ -190,7 +196,7 @@ impl Fencing {
 
     /// Clients are about to get a view of these members, so none is overdue any more. If it lacks a
     /// node of the last view with quorum, the fencer's delay starts.
-    pub(crate) fn activate(
+    pub(super) fn activate(
         &mut self,
         now: Instant,
         members: &[Member],
@@ -212,23 +218,12 @@ impl Fencing {
             }
         }
     }
-
-    /// Ends the fencer's delay if its time is up.
-    pub(crate) fn release_fencer(&mut self, now: Instant, out: &mut Outbox) {
-        if self.fencer_waits_until.take_if(|at| *at <= now).is_some() {
-            out.release(Release::Hold(Hold::Messages));
-        }
-    }
-
-    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        earlier(self.fencer_waits_until, self.silent_until)
-    }
 }
 
-/// A restart after a crash.
+/// A crash, and the restart after it.
 impl Fencing {
     /// The last daemon has ended while Pacemaker was running, so resources may still run here.
-    pub(crate) fn handle_restart(&mut self, now: Instant) {
+    pub(super) fn handle_restart(&mut self, now: Instant) {
         if mutant!(RestartBeforeController) {
             return;
         }
@@ -237,24 +232,26 @@ impl Fencing {
 
     /// Whether this node neither sends nor receives. The first contact tells the others that the last
     /// daemon has ended. Without fencing, they start its resources a second later, unless they find
-    /// a controller here that they can ask.
-    pub(crate) fn is_silent(&self) -> bool {
+    /// a controller here that they can ask. And alone, this node could win the arbiters' vote against
+    /// a healthy partner.
+    pub(super) fn is_silent(&self) -> bool {
         self.silent_until.is_some()
     }
 
-    /// Ends the silence if the controller is back, or the time is up. Returns whether it did.
-    pub(crate) fn end_silence(&mut self, now: Instant, cpg: &Cpg) -> bool {
-        // A silent node is alone in its ring, so any controller in the group is its own.
-        let is_over =
-            |until: &mut Instant| *until <= now || cpg.nodes_in(CONTROLLER_GROUP).next().is_some();
-        self.silent_until.take_if(is_over).is_some()
+    /// Whether the other nodes may be told at once if this daemon crashes. Its resources keep running
+    /// then. The others' timeout is the margin for sbd's reset, or for a restart without fencing.
+    pub(super) fn allows_crash_notice(&self) -> bool {
+        if mutant!(CrashNoticeUnderPacemaker) {
+            return true;
+        }
+        self.mode == FencingMode::None
     }
 }
 
 /// Views that come later here than on the nodes that have evicted this one.
 impl Fencing {
     /// The daemon runs again after a pause of this `length`. The others wait for `timeout`.
-    pub(crate) fn handle_pause(&mut self, now: Instant, length: Duration, timeout: Duration) {
+    pub(super) fn handle_pause(&mut self, now: Instant, length: Duration, timeout: Duration) {
         // The others count from the start of the pause. If this node has not seen a rotation since
         // an earlier pause, they may have been counting since that one.
         let eviction = self
@@ -268,7 +265,7 @@ impl Fencing {
 
     /// A whole rotation of the ring that clients know shows that this node is still a member. One visit
     /// does not, because that token may have waited in the socket.
-    pub(crate) fn watch(&mut self, ring: RingWatch) {
+    pub(super) fn watch(&mut self, ring: RingWatch) {
         // A ring that has ended proves nothing. A ring of one has no visits, and nobody to evict
         // this node.
         self.pause.take_if(|pause| {
@@ -280,7 +277,7 @@ impl Fencing {
     }
 
     /// See [`ViewDeadline::follow`].
-    pub(crate) fn follow_lease(&mut self, now: Instant, lease: &QuorumLease, view: ViewProgress) {
+    pub(super) fn follow_lease(&mut self, now: Instant, lease: &QuorumLease, view: ViewProgress) {
         self.deadline.follow(now, lease, view);
     }
 
@@ -289,27 +286,18 @@ impl Fencing {
     /// This node can wait longer for the others than they wait for it: after a pause, or if another
     /// node of its minority fails meanwhile. A countdown that began only with its own new view would
     /// end after they have started its resources.
-    pub(crate) fn must_not_reassure_sbd(&self, now: Instant, mode: FencingMode) -> bool {
+    pub(super) fn must_not_reassure_sbd(&self, now: Instant) -> bool {
         if mutant!(SbdReassuredAfterPause) {
             return false;
         }
         let due = earlier(self.pause.map(|pause| pause.eviction), self.deadline.due());
-        due.is_some_and(|due| due <= now) && self.relies_on_reset(mode)
+        due.is_some_and(|due| due <= now) && self.relies_on_reset()
     }
-}
-
-/// Whether the other nodes may be told at once if this daemon crashes. Its resources keep running
-/// then. The others' timeout is the margin for sbd's reset, or for a restart without fencing.
-pub(crate) fn allows_crash_notice(mode: FencingMode) -> bool {
-    if mutant!(CrashNoticeUnderPacemaker) {
-        return true;
-    }
-    mode == FencingMode::None
 }
 
 /// The controller does not hear of a lost quorum while the ring cannot deliver. It acts on that by a
 /// multicast, which would only wait now, and could be outdated and get healthy nodes reset later.
-pub(crate) fn hold_quorum_loss(
+pub(super) fn hold_quorum_loss(
     cpg: &Cpg,
     quorum: &Quorum,
     admission: &Admission,
@@ -334,7 +322,7 @@ pub(crate) fn hold_quorum_loss(
 /// after the merge, it would erase them on those nodes, too. It sleeps for a second whenever its
 /// updates are pending, so it can read late. Pacemaker 3.0.2 does neither, so this can go with the
 /// support of earlier versions.
-pub(crate) fn readers_before_rejoin(
+pub(super) fn readers_before_rejoin(
     cpg: &Cpg,
     quorum: &Quorum,
     admission: &Admission,

@@ -11,15 +11,12 @@
 //! | A group that has lost quorum waits for its [`leavers`]. | After a restart, the first to return go on without the last write of the others. |
 //! | It reads each write with the quorum that the write had: see [`feed`]. | One member acknowledges a write that the others discard. |
 //! | It gets no write that only a minority has. | The database with the most writes wins a merge, so that minority undoes the first writes of the majority. |
-//! | It may send its whole database before it reads again. | A node cannot join a cluster with a large database, and no node can write while it tries. |
 //! | It is disconnected if it hangs or is far behind, and the others have quorum without it. | All nodes wait for it, until their watchdogs reset them. |
 //!
 //! Invariant: any two groups that can write have a member in common, as far as any two partitions
 //! with quorum have a Proxmox host in common.
 
 mod feed;
-#[cfg(fuzzing)]
-pub(crate) mod fuzzing;
 mod leavers;
 mod report;
 
@@ -57,20 +54,11 @@ use crate::{
 };
 
 /// The process group in which the files are replicated. The name includes its terminating zero.
-pub(crate) const GROUP: &[u8] = b"pve_dcdb_v1\0";
-
-/// The group in which the nodes share their status.
-const STATUS_GROUP: &[u8] = b"pve_kvstore_v1\0";
-
-/// Whether a member of this group sends its whole state without reading. pmxcfs does that after each
-/// change of one of its groups, with up to 128 MiB of files.
-pub(crate) fn transfers_state(group: &[u8]) -> bool {
-    [GROUP, STATUS_GROUP].contains(&group)
-}
+pub(super) const GROUP: &[u8] = b"pve_dcdb_v1\0";
 
 /// One node's part in these rules.
 #[derive(Debug)]
-pub(crate) struct Pmxcfs {
+pub(super) struct Pmxcfs {
     node: NodeId,
     /// The members that have Proxmox installed, or have had a process in the group.
     hosts: BTreeSet<u32>,
@@ -86,6 +74,8 @@ pub(crate) struct Pmxcfs {
     leavers: Leavers,
     /// Whether this node and another one of the group could be cut off together as a minority.
     has_weak_partner: bool,
+    /// The events that cpg gives pmxcfs up to the new view have no quorum.
+    denies_last_writes: bool,
     /// Whether this node has quorum: see [`Self::follow_lease`].
     has_lease: bool,
     /// See [`Self::awaited`].
@@ -96,7 +86,7 @@ pub(crate) struct Pmxcfs {
 
 /// The quorum of the group.
 impl Pmxcfs {
-    pub(crate) fn new(node: NodeId) -> Self {
+    pub(super) fn new(node: NodeId) -> Self {
         Self {
             node,
             hosts: BTreeSet::new(),
@@ -106,6 +96,7 @@ impl Pmxcfs {
             outcome: VoteOutcome::TooFew,
             leavers: Leavers::default(),
             has_weak_partner: false,
+            denies_last_writes: false,
             has_lease: false,
             awaited: Vec::new(),
             feeds: BTreeMap::new(),
@@ -113,20 +104,20 @@ impl Pmxcfs {
     }
 
     /// Proxmox is installed here, so this node's vote counts only while its pmxcfs is in the group.
-    pub(crate) fn set_installed(&mut self) {
+    pub(super) fn set_installed(&mut self) {
         self.hosts.insert(self.node.get());
         // Its pmxcfs may have left with the last incarnation.
         self.leavers.add_writer(self.node.get());
     }
 
     /// The members whose pmxcfs is not in the group, if only that keeps it from having quorum.
-    pub(crate) fn awaited(&self) -> &[u32] {
+    pub(super) fn awaited(&self) -> &[u32] {
         &self.awaited
     }
 
     /// Starts a sync. Returns this node's report, if it is a Proxmox host. `is_intact`: all members
     /// of the last view have stayed together.
-    pub(crate) fn begin_sync(&mut self, is_intact: bool) -> Option<Bytes> {
+    pub(super) fn begin_sync(&mut self, is_intact: bool) -> Option<Bytes> {
         let this = self.node.get();
         // The other members report again in this sync.
         self.hosts.retain(|node| *node == this);
@@ -148,7 +139,7 @@ impl Pmxcfs {
     }
 
     /// Takes a member's part of the sync. Even a malformed one shows that it has Proxmox.
-    pub(crate) fn stage(&mut self, sender: NodeId, data: &[u8]) {
+    pub(super) fn stage(&mut self, sender: NodeId, data: &[u8]) {
         let report: HostReport = postcard::from_bytes(data).unwrap_or_default();
         if report.is_prior_writer {
             self.prior_writers.insert(sender.get());
@@ -158,7 +149,7 @@ impl Pmxcfs {
     }
 
     /// Takes an ordered message of a member.
-    pub(crate) fn handle_message(&mut self, sender: NodeId, message: &[u8]) {
+    pub(super) fn handle_message(&mut self, sender: NodeId, message: &[u8]) {
         let Ok(HostUpdate { hangs, gives_up }) = codec::decode(message) else {
             return;
         };
@@ -177,13 +168,13 @@ impl Pmxcfs {
     }
 
     /// Whether the group has changed since the last [`count`](Self::count).
-    pub(crate) fn has_group_changed(&self, cpg: &Cpg) -> bool {
+    pub(super) fn has_group_changed(&self, cpg: &Cpg) -> bool {
         let nodes = cpg.nodes_in(GROUP).map(NodeId::get);
         !nodes.eq(self.group.iter().copied())
     }
 
     /// Counts the votes of the group. All members do so at the same position in the total order.
-    pub(crate) fn count(&mut self, cpg: &Cpg, votes: &VoteState) {
+    pub(super) fn count(&mut self, cpg: &Cpg, votes: &VoteState) {
         self.group = cpg.nodes_in(GROUP).map(NodeId::get).collect();
         self.hosts.extend(&self.group);
         // No member has Proxmox.
@@ -260,9 +251,20 @@ impl Pmxcfs {
             .only(|member| counts(member.node) && is_chosen(member.node))
     }
 
+    /// Decides on the writes that were left when the last ring ended, while the group is still the
+    /// old one. The decision includes the changes of the group that follow, because a pmxcfs that is
+    /// left alone at once stores the writes that it has queued.
+    pub(super) fn judge_last_writes(
+        &mut self,
+        completion: &Completion,
+        votes: Option<&VoteExchange>,
+    ) {
+        self.denies_last_writes = !votes.is_some_and(|votes| self.survives(completion, votes));
+    }
+
     /// Whether the writes that were left when the last ring ended may be stored. Only the members
     /// that have stayed together have them, so these must be the side that goes on.
-    pub(crate) fn survives(&self, completion: &Completion, exchange: &VoteExchange) -> bool {
+    fn survives(&self, completion: &Completion, exchange: &VoteExchange) -> bool {
         let Some(votes) = exchange.node().vote_state() else {
             return false;
         };
@@ -283,7 +285,7 @@ impl Pmxcfs {
     /// A lease that expires while the token is late is no loss of quorum for pmxcfs. It cannot
     /// write then anyway. And if the token returns, the members renew their leases one after the
     /// other: the first would acknowledge a write that the others have discarded.
-    pub(crate) fn follow_lease(&mut self, now: Instant, lease: &QuorumLease) {
+    pub(super) fn follow_lease(&mut self, now: Instant, lease: &QuorumLease) {
         if mutant!(PmxcfsHearsLeaseGap) {
             self.has_lease = lease.is_valid(now);
         }
@@ -300,12 +302,12 @@ impl Pmxcfs {
 
 /// The local pmxcfs.
 impl Pmxcfs {
-    pub(crate) fn is_connected(&self) -> bool {
+    pub(super) fn is_connected(&self) -> bool {
         !self.feeds.is_empty()
     }
 
     /// A process has joined the group on this connection. That is how pmxcfs is recognised.
-    pub(crate) fn handle_join(
+    pub(super) fn handle_join(
         &mut self,
         client: ClientId,
         admission: &Admission,
@@ -325,7 +327,7 @@ impl Pmxcfs {
 
     /// A client has connected or disconnected. pmxcfs reopens each of its connections by itself, so
     /// it is forgotten only with the last one.
-    pub(crate) fn follow_connections(
+    pub(super) fn follow_connections(
         &mut self,
         admission: &Admission,
         quorum: &Quorum,
@@ -340,7 +342,7 @@ impl Pmxcfs {
 
     /// Makes a multicast of pmxcfs a safe one, unless its sender and any receiver have quorum. That
     /// is so with up to three equal nodes, which saves them a rotation of the token.
-    pub(crate) fn strengthen(&self, client: ClientId, request: &mut Request) {
+    pub(super) fn strengthen(&self, client: ClientId, request: &mut Request) {
         if mutant!(MinorityStoresWrites) {
             return;
         }
@@ -353,26 +355,23 @@ impl Pmxcfs {
     }
 
     /// Notes the quorum with which the new events of the group were delivered.
-    pub(crate) fn observe(&mut self, now: Instant, outlets: &mut Outlets) {
+    pub(super) fn observe(&mut self, now: Instant, outlets: &mut Outlets) {
         let may_have_votes = self.may_have_votes();
+        let is_denied = std::mem::take(&mut self.denies_last_writes);
+        let mut keeps_quorum = false;
+        if mutant!(LastWritesKeepQuorum) {
+            keeps_quorum = true;
+        }
         for feed in self.feeds.values_mut() {
             feed.observe(now, self.node, may_have_votes, outlets);
-        }
-    }
-
-    /// The events so far are those of a side that has not [survived](Self::survives).
-    pub(crate) fn deny_last_writes(&mut self, outlets: &mut Outlets) {
-        let mut is_quorate = false;
-        if mutant!(LastWritesKeepQuorum) {
-            is_quorate = true;
-        }
-        for feed in self.feeds.values_mut() {
-            feed.decide(is_quorate, outlets);
+            if is_denied {
+                feed.decide(keeps_quorum, outlets);
+            }
         }
     }
 
     /// Sends pmxcfs what it may read now. `is_regular`: the ring is synchronised, and not ending.
-    pub(crate) fn advance(
+    pub(super) fn advance(
         &mut self,
         now: Instant,
         is_regular: bool,
@@ -411,7 +410,7 @@ impl Pmxcfs {
     }
 
     /// See [`Feed::handle_probe`].
-    pub(crate) fn handle_probe(&mut self, now: Instant, can_read: bool, outlets: &Outlets) {
+    pub(super) fn handle_probe(&mut self, now: Instant, can_read: bool, outlets: &Outlets) {
         for feed in self.feeds.values_mut() {
             feed.handle_probe(now, can_read, outlets);
         }
@@ -419,7 +418,7 @@ impl Pmxcfs {
 
     /// Disconnects a pmxcfs that has blocked its group for too long. It loses the writes that it has
     /// not read, so the members that have read them must have quorum.
-    pub(crate) fn disconnect_hung(
+    pub(super) fn disconnect_hung(
         &self,
         votes: &VoteState,
         admission: &Admission,
@@ -444,7 +443,7 @@ impl Pmxcfs {
         }
     }
 
-    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
         self.leavers.poll_timeout()
     }
 }

@@ -51,7 +51,13 @@ fn service() -> Cfg {
 /// Sends a request of this client and returns what the service put out.
 fn ask(cfg: &mut Cfg, client: ClientId, request: Request) -> Outbox {
     let mut out = Outbox::default();
-    cfg.handle_request(Instant::ZERO, client, request, &DlmUse::default(), &mut out);
+    cfg.handle_request(
+        Instant::ZERO,
+        client,
+        request,
+        &Dependents::default(),
+        &mut out,
+    );
     out
 }
 

@@ -11,6 +11,7 @@ use protocol::{RingSeq, links::LinkAddress};
 use super::{Effect, Executive};
 use crate::{
     admin::Supervisor,
+    applications::HostFact,
     cmap::ConfigureReason,
     node::{
         effect::{ClientChange, ClientProcess, CommandId, Done, Received, SessionId, SessionInput},
@@ -24,12 +25,8 @@ pub enum NodeInput<'a, 'buffer> {
     // The start of the daemon.
     /// What starts the daemon again. Without that, clients cannot restart this node.
     Supervisor(Supervisor),
-    /// sbd on this machine has a disk. Otherwise an sbd that connects is assumed to have none.
-    SbdHasDisk,
-    /// The last daemon on this machine has ended while Pacemaker was running.
-    EndedUnderPacemaker,
-    /// Proxmox VE is installed on this machine, whether or not its pmxcfs runs.
-    ProxmoxInstalled,
+    /// Something that the rules for particular programs must know.
+    Host(HostFact),
     /// Replaces the keys that come from the configuration file, and the rights that they give.
     Configure(ConfigureReason, Vec<(Key, Value)>),
     /// What a node that is [outside](Executive::outside) waits for. It is shown in the status line,

@@ -5,8 +5,7 @@ use protocol::{Instant, RingId, links::Links, ring::Ring};
 
 use super::{Executive, state};
 use crate::{
-    applications::fencing, event::EventPosition, node::counters::ExecutiveStats,
-    votequorum::prediction::QuorumPredictor,
+    event::EventPosition, node::counters::ExecutiveStats, votequorum::prediction::QuorumPredictor,
 };
 
 /// Read-only access to a node, from [`Executive::inspect`].
@@ -53,7 +52,7 @@ impl<'a> Inspector<'a> {
 
     /// Whether the other nodes may get a [crash notice](Executive::crash_notice) if the daemon dies.
     pub fn allows_crash_notice(self) -> bool {
-        fencing::allows_crash_notice(self.0.services.fencing_mode())
+        self.0.services.applications.allows_crash_notice()
     }
 
     /// The node's links, for their statistics.

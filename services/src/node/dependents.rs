@@ -1,13 +1,33 @@
 //! The local clients that a command must not harm.
 
-use crate::applications::dlm::DlmUse;
+use protocol::links::Addresses;
 
 /// The clients that would be harmed if the daemon stopped.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Dependents {
     /// The number of clients that must approve a shutdown. Pacemaker has one.
     pub(crate) trackers: usize,
-    pub(crate) dlm: DlmUse,
+    pub(crate) application: Box<dyn Objections>,
+}
+
+/// What a program would object to, although it does not ask to be consulted. Each answer says why,
+/// and what to do.
+pub(crate) trait Objections: std::fmt::Debug + Send {
+    /// The daemon stops.
+    fn to_stop(&self) -> Option<String>;
+
+    /// The node's addresses change.
+    fn to_move(&self, old: &Addresses, new: &Addresses) -> Option<String>;
+}
+
+#[cfg(test)]
+impl Default for Dependents {
+    fn default() -> Self {
+        Self {
+            trackers: 0,
+            application: Box::<api::DlmUse>::default(),
+        }
+    }
 }
 
 impl Dependents {
@@ -17,6 +37,6 @@ impl Dependents {
             see \"Remove a node\" in /usr/share/doc/corosync-rs/operations.md";
         (self.trackers > 0)
             .then(|| TRACKED.to_owned())
-            .or_else(|| self.dlm.objection_to_stop())
+            .or_else(|| self.application.to_stop())
     }
 }

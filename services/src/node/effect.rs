@@ -385,7 +385,7 @@ pub enum Effect {
     /// The node is leaving, because a client has requested that it restarts. When it has left, exit
     /// so that the service manager starts the daemon again.
     Restart,
-    /// The node is leaving, because the others may be waiting for diskless sbd to reset it. When it
+    /// The node is leaving, because the others may be waiting for its watchdog to reset it. When it
     /// has left, exit with a failure.
     Evicted,
     /// A client has requested that the node restarts: ask the agent to do that, and keep running.

@@ -54,6 +54,8 @@ pub(crate) struct Caller {
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
     accounts: Accounts,
+    /// The beginnings of the names of those groups that need [`Right::Manage`].
+    reserved_groups: &'static [&'static [u8]],
     /// With the entry of pacemaker's group. `None`: the server has no rules yet.
     access: Option<Access>,
     callers: BTreeMap<ClientId, Caller>,
@@ -83,9 +85,10 @@ pub(crate) enum Permission {
 }
 
 impl Admission {
-    pub(crate) fn new(accounts: Accounts) -> Self {
+    pub(crate) fn new(accounts: Accounts, reserved_groups: &'static [&'static [u8]]) -> Self {
         Self {
             accounts,
+            reserved_groups,
             ..Self::default()
         }
     }
@@ -170,7 +173,13 @@ impl Admission {
         else {
             return Permission::Gone;
         };
-        let (needs, call) = rule(request);
+        let is_reserved = |name: &[u8]| self.reserved_groups.iter().any(|it| name.starts_with(it));
+        let (needs, call) = match request {
+            Request::Cpg(cpg::Request::Join {
+                group: Some(group), ..
+            }) if is_reserved(group.as_bytes()) => (Right::Manage, "cpg_join of a reserved group"),
+            _ => rule(request),
+        };
         if has >= needs {
             return Permission::Granted;
         }
@@ -303,11 +312,6 @@ pub(crate) fn rule(request: &Request) -> (Right, &'static str) {
             cpg::Request::IterationFinalize { .. } => (Read, "cpg_iteration_finalize"),
             cpg::Request::Leave { .. } => (Read, "cpg_leave"),
             cpg::Request::Finalize => (Read, "cpg_finalize"),
-            cpg::Request::Join {
-                group: Some(group), ..
-            } if is_reserved(group.as_bytes()) => {
-                (Manage, "cpg_join of a group named sbd:*, dlm:* or pve_*")
-            }
             cpg::Request::Join { .. } => (Use, "cpg_join"),
             cpg::Request::Multicast { .. } => (Use, "cpg_mcast_joined"),
             cpg::Request::PartialMulticast { .. } => (Use, "cpg_mcast_joined"),
@@ -347,11 +351,4 @@ pub(crate) fn rule(request: &Request) -> (Right, &'static str) {
         // It is answered with an error.
         Request::Unknown => (Read, "an unknown request"),
     }
-}
-
-/// Whether the members of this group change what the daemon does. For example, it exits after an
-/// eviction if sbd is in its group, and refuses to stop if `dlm_controld` is.
-fn is_reserved(group: &[u8]) -> bool {
-    let prefixes: [&[u8]; 3] = [b"sbd:", b"dlm:", b"pve_"];
-    prefixes.iter().any(|prefix| group.starts_with(prefix))
 }

@@ -31,7 +31,7 @@ pub fn sessions<'a>(inputs: impl Iterator<Item = &'a [u8]>) {
         survivors: Vec::new(),
         void: Vec::new(),
     };
-    let admission = Admission::new(Accounts::default());
+    let admission = Admission::new(Accounts::default(), &[]);
     let mut sessions = Sessions::new(members[0]);
     let mut now = Instant::ZERO;
     let out = &mut Outbox::default();

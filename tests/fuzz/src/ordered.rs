@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use protocol::NodeId;
 use services::fuzzing::{
-    Joinlists, cfg_message, change_message, cpg_message, evs_message, pmxcfs_message,
+    Joinlists, application_reports, cfg_message, change_message, cpg_message, evs_message,
     query_message, sessions, sync_message, votes,
 };
 
@@ -15,7 +15,7 @@ pub fn run(bytes: &[u8]) {
     cfg_message(&message);
     change_message(&message);
     cpg_message(&message);
-    pmxcfs_message(&message);
+    application_reports(&message);
     evs_message(&message);
     query_message(&message);
     sync_message(&message);

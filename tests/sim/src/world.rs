@@ -20,7 +20,7 @@ use protocol::{
 };
 use services::{
     event::EventPosition,
-    executive::{Done, Executive, NodeInput},
+    executive::{Done, Executive, HostFact, NodeInput},
 };
 
 use crate::{
@@ -575,7 +575,7 @@ impl World {
         node.latest = now;
         let mut executive = create(boot, now);
         if index < self.options.proxmox_hosts {
-            executive.handle(now, NodeInput::ProxmoxInstalled);
+            executive.handle(now, NodeInput::Host(HostFact::ProxmoxInstalled));
         }
         if !self.is_manual {
             executive.ring_trace().switch_on();

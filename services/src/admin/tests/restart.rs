@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::*;
-use crate::applications::dlm::DlmUse;
+use api::DlmUse;
 
 type Outcomes = Vec<(u32, Result<(), ErrorKind>)>;
 
@@ -180,7 +180,10 @@ fn a_member_with_an_agent_leaves_its_restart_to_it() {
             trackers: 2,
             ..Dependents::default()
         },
-        Dependents { trackers: 1, dlm },
+        Dependents {
+            trackers: 1,
+            application: Box::new(dlm),
+        },
     ] {
         ring.others(2).dependents = dependents;
         assert_eq!(
@@ -223,12 +226,13 @@ fn a_restart_that_its_member_cancels_blocks_no_other() {
 #[test]
 fn a_member_with_dlm_controld_stays() {
     let mut ring = Ring::new();
-    ring.others(2).dependents.dlm = DlmUse::of(2, [(b"dlm:controld\0".as_slice(), 2)]);
+    ring.others(2).dependents.application =
+        Box::new(DlmUse::of(2, [(b"dlm:controld\0".as_slice(), 2)]));
     assert_eq!(
         ring.restart(&[(1, 2)]),
         (vec![(1, Err(ErrorKind::Refused))], vec![])
     );
-    ring.others(2).dependents.dlm = DlmUse::default();
+    ring.others(2).dependents = Dependents::default();
     assert_eq!(ring.restart(&[(1, 2)]).1, [2]);
 }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ipc::message::{ClientId, Event, Reply, Request, Service};
 use protocol::Instant;
-use services::executive::{ClientProcess, Done, Effect, Executive, NodeInput, ReadProbe};
+use services::executive::{ClientProcess, Done, Effect, Executive, HostFact, NodeInput, ReadProbe};
 
 use super::World;
 use crate::node::ClientInput;
@@ -99,7 +99,10 @@ impl World {
         self.start(index);
         let node = &mut self.nodes[index];
         if let Some(executive) = &mut node.executive {
-            executive.handle(node.clock.local(self.now), NodeInput::EndedUnderPacemaker);
+            executive.handle(
+                node.clock.local(self.now),
+                NodeInput::Host(HostFact::EndedUnderPacemaker),
+            );
         }
     }
 

@@ -200,7 +200,7 @@ fn a_node_merges_if_sbd_has_a_disk_or_either_program_is_absent() {
         let mut net = cluster(3);
         net.with(3, |executive, now| match absent {
             Some(client) => executive.handle(now, NodeInput::Client(client, ClientChange::Gone)),
-            None => executive.handle(now, NodeInput::SbdHasDisk),
+            None => executive.handle(now, NodeInput::Host(HostFact::SbdHasDisk)),
         });
         net.run_for(SETTLED);
         cut(&mut net, &[3], 9_000);
@@ -216,7 +216,7 @@ fn a_paused_node_with_pacemaker_is_alone_before_it_merges() {
     {
         let mut net = cluster(3);
         net.with(victim, |executive, now| {
-            executive.handle(now, NodeInput::SbdHasDisk);
+            executive.handle(now, NodeInput::Host(HostFact::SbdHasDisk));
         });
         net.events.clear();
         net.pause(victim, Duration::from_millis(ms));
@@ -400,7 +400,7 @@ fn an_evicted_node_merges_when_its_pacemaker_has_read_of_the_loss() {
 fn with_trackers() -> Net {
     let mut net = cluster(3);
     net.with(1, |executive, now| {
-        executive.handle(now, NodeInput::SbdHasDisk);
+        executive.handle(now, NodeInput::Host(HostFact::SbdHasDisk));
         for (client, service, pid) in [
             (CONTROLLER_CPG, Service::Cpg, 50),
             (CONTROLLER, Service::Quorum, 50),
