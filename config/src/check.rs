@@ -678,6 +678,7 @@ fn ipc(
     IpcSettings {
         transport,
         instance,
+        unread_bytes: system.integer("unread_bytes").value,
         uids,
         gids,
     }

@@ -256,6 +256,8 @@ pub struct IpcSettings {
     pub transport: IpcTransport,
     /// `system.ipc_instance`: prefix of the socket names, for several daemons on one machine.
     pub instance: Option<String>,
+    /// `system.unread_bytes`: the limit for the events that clients have not read.
+    pub unread_bytes: u64,
     /// Users that may connect in addition to root, with their access levels. If several sections
     /// name a user, the highest applies.
     pub uids: BTreeMap<u32, Right>,

@@ -100,7 +100,10 @@ impl Clients {
                 IpcTransport::Socket => Transport::Socket,
             },
             rules: AccessRules::default(),
-            limits: Limits::default(),
+            limits: Limits {
+                unread_bytes_max: unread_limit(settings),
+                ..Limits::default()
+            },
         })?;
         Ok(Self {
             server,
@@ -235,9 +238,9 @@ impl Clients {
         self.unflushed = true;
     }
 
-    /// Lets a client send for long without reading.
-    pub(crate) fn allow_state_transfer(&mut self, client: ClientId) {
-        self.server.allow_state_transfer(client);
+    /// Applies the settings that a reload can change.
+    pub(crate) fn configure(&mut self, settings: &IpcSettings) {
+        self.server.set_unread_limit(unread_limit(settings));
     }
 
     /// Wakes each client that has new replies or events, once per call.
@@ -246,6 +249,10 @@ impl Clients {
             self.server.flush();
         }
     }
+}
+
+fn unread_limit(settings: &IpcSettings) -> usize {
+    usize::try_from(settings.unread_bytes).unwrap_or(usize::MAX)
 }
 
 /// Logs a request that the client's user is not permitted to make.

@@ -14,6 +14,7 @@ mod files;
 mod listener;
 mod mailbox;
 mod names;
+mod pace;
 mod peer;
 mod pending;
 mod process_names;
@@ -224,7 +225,8 @@ impl Server {
 
     /// Sends an event to the client, or queues it until the client has read the earlier ones. Its
     /// doorbell rings at the next reply or [`Self::flush`]. Does nothing if the client is gone. If
-    /// more events are queued than [`Limits`] allow, the client is disconnected.
+    /// more events are queued than [`Limits`] allow, the client that is furthest behind is
+    /// disconnected.
     ///
     /// Delivering a message to many clients is slow, because each gets a copy. So each call to
     /// [`Self::poll`] or [`Self::catch_up`] allows only a limited volume of events. The rest are
@@ -287,7 +289,7 @@ impl Server {
             .event_budget
             .saturating_sub(event.encoded_bytes() + EVENT_COST_BYTES);
         let mut result = self.try_notify(client, event);
-        while let Err(cause @ GoneCause::EventQueuesFull { .. }) = result {
+        while let Err(cause @ GoneCause::UnreadLimit { .. }) = result {
             // Evict a client of the user with the most unread events, which may be this client's
             // user.
             let Some(hoarder) = self.hoarder() else { break };
@@ -355,13 +357,9 @@ impl Server {
         }
     }
 
-    /// Marks a client that sends its whole state to a new member, and reads nothing meanwhile, not
-    /// even its own messages. If its unread events held it back, it would never finish. So only
-    /// [`Limits::event_queues_bytes_max`] applies to them. Does nothing if the client is gone.
-    pub fn allow_state_transfer(&mut self, client: ClientId) {
-        if let Some(connection) = self.slots.get_mut(client) {
-            connection.allow_state_transfer();
-        }
+    /// Changes [`Limits::unread_bytes_max`].
+    pub fn set_unread_limit(&mut self, bytes: usize) {
+        self.shared.limits.unread_bytes_max = bytes;
     }
 
     /// Sets whether new clients are accepted. If not, their connections are refused with `EAGAIN`.
@@ -683,6 +681,8 @@ impl Server {
             return;
         };
         self.closed += 1;
+        // While the word is set, libqb returns "try again" without a look at the connection.
+        connection.channel.set_flow_control(0);
         self.shared
             .queued_bytes
             .remove(connection.watcher(), connection.queue_bytes());

@@ -174,6 +174,13 @@ pub(super) static SYSTEM: Section = Section {
         choice("qb_ipc_type", &["native", "shm", "socket"])
             .or("\"native\"")
             .at_restart(field!(ipc.transport)),
+        /// Memory limit for the messages and other events that local clients have not read yet, for
+        /// all clients together. At the limit, the client that is furthest behind is disconnected.
+        integer("unread_bytes", 32 << 20, 64 << 30, Unit::Bytes)
+            .or("268435456")
+            .ours()
+            .reloads()
+            .in_use(|it| it.ipc.unread_bytes.to_value()),
         /// A prefix for the names of the IPC sockets, to run several daemons on one machine.
         /// Standard clients cannot connect to a daemon that has a prefix. It consists of letters,
         /// digits, "_" and ".".

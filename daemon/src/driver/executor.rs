@@ -148,7 +148,6 @@ impl<'a> Executor<'a> {
             Effect::ClientFlowControl { client, flow } => {
                 self.io.clients.set_client_flow_control(client, flow);
             }
-            Effect::AllowStateTransfer(client) => self.io.clients.allow_state_transfer(client),
             Effect::Authorise(access) => {
                 self.io.admin.authorise(&access);
                 self.io.clients.authorise(access);
@@ -239,6 +238,7 @@ impl<'a> Executor<'a> {
         self.io.log.name_nodes(&config);
         self.io.network.configure(&config);
         self.io.observer.configure(&config);
+        self.io.clients.configure(&config.ipc);
         self.io
             .network
             .sockets

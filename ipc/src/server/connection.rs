@@ -12,6 +12,7 @@ use rustix::{
 
 use super::{
     GoneCause, Input, Limits,
+    pace::{Backlog, Pace},
     peer::LocalPeer,
     pending::Admitted,
     quota::QuotaOwner,
@@ -45,11 +46,9 @@ pub(super) struct Connection {
     owed: usize,
     queue: VecDeque<Queued>,
     queue_bytes: usize,
-    backlog: EventBacklog,
-    /// Bytes that the client has multicast since its queue was last empty.
-    sent_bytes: usize,
-    /// See [`Server::allow_state_transfer`](super::Server::allow_state_transfer).
-    transfers_state: bool,
+    /// When to try again to send the queued events. `None` if there are none.
+    retry: Option<Retry>,
+    pace: Pace,
     /// The flow-control value for all clients, see
     /// [`Server::set_flow_control`](super::Server::set_flow_control).
     flow_control: u32,
@@ -73,19 +72,7 @@ pub(super) enum RequestIntake {
     AwaitingBuffer,
 }
 
-/// How far a client is behind with reading its events.
-#[derive(Clone, Copy, Debug)]
-enum EventBacklog {
-    /// No events are queued.
-    Empty,
-    /// Events are queued, and the client may go on sending.
-    Tolerated(Retry),
-    /// The client sends faster than it reads, and would soon be disconnected. So its multicasts get
-    /// "try again" until the queue is empty. All other requests still pass.
-    Excessive(Retry),
-}
-
-/// How a cpg client with an [excessive backlog](EventBacklog::Excessive) is told to try again.
+/// How a cpg client that is [slowed down](Pace) is told to try again.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Backpressure {
     /// Its library sees the flow-control word, and does not send.
@@ -178,10 +165,9 @@ pub(super) struct SharedResources {
 impl SharedResources {
     /// Whether this many more bytes of events stay within the limit for all clients.
     pub(super) fn has_room_for(&self, more: usize) -> Result<(), GoneCause> {
-        let bytes = self.queued_bytes.total() + more;
-        let max = self.limits.event_queues_bytes_max;
-        if bytes > max {
-            return Err(GoneCause::EventQueuesFull { bytes, max });
+        let max = self.limits.unread_bytes_max;
+        if self.queued_bytes.total() + more > max {
+            return Err(GoneCause::UnreadLimit { max });
         }
         Ok(())
     }
@@ -263,9 +249,8 @@ impl Connection {
             owed: 0,
             queue: VecDeque::new(),
             queue_bytes: 0,
-            backlog: EventBacklog::Empty,
-            sent_bytes: 0,
-            transfers_state: false,
+            retry: None,
+            pace: Pace::default(),
             flow_control: 0,
             flow_control_own: 0,
             backpressure: Backpressure::FlowControl,
@@ -306,13 +291,12 @@ impl Connection {
         self.show_flow_control();
     }
 
-    pub(super) fn allow_state_transfer(&mut self) {
-        self.transfers_state = true;
-    }
-
     /// Whether flow control keeps the server from reading this client's multicasts.
     pub(super) fn is_held(&self) -> bool {
-        self.flow_control != 0 || self.flow_control_own != 0
+        // Otherwise each of many slowed clients could still add the megabyte that is in its ring.
+        // A client of evs waits for the reply to its only multicast.
+        let is_slowed = self.is_slowed_by_flow_control() && self.peer.service == Service::Cpg;
+        self.flow_control != 0 || self.flow_control_own != 0 || is_slowed
     }
 
     /// Requests may be read again, if they waited for the zero-copy thread.
@@ -324,55 +308,32 @@ impl Connection {
 
     /// When to try again to send the queued events. `None` if there are none.
     pub(super) fn next_retry(&self) -> Option<Retry> {
-        match self.backlog {
-            EventBacklog::Empty => None,
-            EventBacklog::Tolerated(retry) | EventBacklog::Excessive(retry) => Some(retry),
-        }
+        self.retry
     }
 
-    fn is_behind(&self) -> bool {
-        matches!(self.backlog, EventBacklog::Excessive(_))
+    /// A client that is gone cannot catch up, and its last multicasts must still be read.
+    fn is_slowed(&self) -> bool {
+        self.pace.is_slowed() && self.state == State::Open
     }
 
-    /// Derives the backlog from the queue. `retry` applies if events are left.
-    fn update_backlog(&mut self, retry: Retry, limits: &Limits) {
-        let was_behind = self.is_behind();
-        self.backlog = if self.queue.is_empty() {
-            self.sent_bytes = 0;
-            EventBacklog::Empty
-        } else if self.transfers_state {
-            EventBacklog::Tolerated(retry)
-        } else if was_behind || self.sends_faster_than_it_reads(limits) {
-            EventBacklog::Excessive(retry)
-        } else {
-            EventBacklog::Tolerated(retry)
-        };
-        if self.is_behind() != was_behind {
-            self.show_flow_control();
-        }
-    }
-
-    /// A client that is behind with the messages of others gains nothing if its own are refused. And
-    /// if it repeats them without reading, it never catches up.
-    fn sends_faster_than_it_reads(&self, limits: &Limits) -> bool {
-        self.queue_bytes > limits.event_queue_bytes_max / BEHIND_SHARE
-            && self.sent_bytes > limits.event_queue_bytes_max / SENT_SHARE
+    fn is_slowed_by_flow_control(&self) -> bool {
+        self.is_slowed() && self.backpressure == Backpressure::FlowControl
     }
 
     /// The server has accepted a multicast of this size from the client.
     pub(super) fn count_multicast(&mut self, bytes: usize) {
         if !self.queue.is_empty() {
-            self.sent_bytes += bytes + EVENT_OVERHEAD_BYTES;
+            self.pace.count_multicast(bytes + EVENT_OVERHEAD_BYTES);
         }
     }
 
     fn show_flow_control(&mut self) {
-        let behind = if self.is_behind() && self.backpressure == Backpressure::FlowControl {
+        let slowed = if self.is_slowed_by_flow_control() {
             NO_MULTICASTS
         } else {
             0
         };
-        let values = [self.flow_control, self.flow_control_own, behind];
+        let values = [self.flow_control, self.flow_control_own, slowed];
         let value = values.into_iter().find(|value| *value != 0).unwrap_or(0);
         self.channel.set_flow_control(value);
         let was_held = std::mem::replace(&mut self.figures.is_held, value != 0);
@@ -475,7 +436,7 @@ impl Connection {
                     )?;
                 }
                 Incoming::Request(Request::Evs(request))
-                    if self.is_behind() && request.is_multicast() =>
+                    if self.is_slowed() && request.is_multicast() =>
                 {
                     // The client's library may not support flow control for multicasts, but it
                     // waits for this reply.
@@ -511,7 +472,7 @@ impl Connection {
         Ok(())
     }
 
-    /// A client that has too many unread events may not start another large message. Its library
+    /// A client that is slowed down may not start another large message. Its library
     /// returns this reply to the application at once, so the client can read its events.
     fn refuses_fragment(&mut self, request: &Request) -> bool {
         let Request::Cpg(cpg::Request::PartialMulticast { kind, .. }) = request else {
@@ -521,7 +482,7 @@ impl Connection {
             self.backpressure = Backpressure::Replies;
             self.show_flow_control();
         }
-        self.is_behind() && *kind == Some(cpg::Fragment::First)
+        self.is_slowed() && *kind == Some(cpg::Fragment::First)
     }
 
     /// Sends a reply.
@@ -567,11 +528,10 @@ impl Connection {
             return Ok(());
         }
         self.enqueue(event, bytes, shared)?;
-        let retry = self.next_retry().unwrap_or_else(|| Retry {
+        self.retry.get_or_insert_with(|| Retry {
             at: Instant::now() + RETRY_FIRST,
             after: RETRY_FIRST,
         });
-        self.update_backlog(retry, &shared.limits);
         Ok(())
     }
 
@@ -582,24 +542,16 @@ impl Connection {
         shared: &mut SharedResources,
     ) -> Result<(), GoneCause> {
         let cost = bytes + EVENT_OVERHEAD_BYTES;
-        let limits = &shared.limits;
-        let (bytes_own, max) = match self.watcher() {
-            Some(user) => (
-                shared.queued_bytes.watchers.get(&user).unwrap_or(&0) + cost,
-                limits.event_queue_bytes_max / WATCHER_SHARE,
-            ),
-            None if self.transfers_state => {
-                (self.queue_bytes + cost, limits.event_queues_bytes_max)
-            }
-            None => (self.queue_bytes + cost, limits.event_queue_bytes_max),
-        };
-        if bytes_own > max {
-            return Err(GoneCause::EventQueueFull {
-                bytes: bytes_own,
-                max,
-            });
-        }
         shared.has_room_for(cost)?;
+        if let Some(user) = self.watcher() {
+            let watchers = &mut shared.queued_bytes.watchers;
+            let bytes = watchers.get(&user).unwrap_or(&0) + cost;
+            let max = shared.limits.watcher_bytes_max;
+            if bytes > max {
+                return Err(GoneCause::WatcherLimit { bytes, max });
+            }
+            watchers.insert(user, bytes);
+        }
         // Many clients can track the same large value, or be in the same group.
         let shared_from = if matches!(event, Event::Cmap(_)) {
             VALUE_BYTES_SHARED
@@ -615,9 +567,6 @@ impl Connection {
         });
         self.queue_bytes += cost;
         shared.queued_bytes.all += cost;
-        if let Some(user) = self.watcher() {
-            shared.queued_bytes.watchers.insert(user, bytes_own);
-        }
         Ok(())
     }
 
@@ -650,6 +599,7 @@ impl Connection {
             self.queue_bytes -= cost;
             shared.queued_bytes.remove(self.watcher(), cost);
             self.queue.pop_front();
+            self.pace.handle_read(now);
             self.owe_doorbell();
             // Refill less often for a client that is far behind. Its buffer lasts until then, and
             // each wake-up of the daemon takes CPU time that the client needs to catch up.
@@ -659,7 +609,17 @@ impl Connection {
                 RETRY_FIRST
             };
         }
-        self.update_backlog(Retry { at, after }, &shared.limits);
+        self.retry = (!self.queue.is_empty()).then_some(Retry { at, after });
+        let was_slowed = self.is_slowed();
+        let backlog = Backlog {
+            own: self.queue_bytes,
+            all: shared.queued_bytes.total(),
+            limit: shared.limits.unread_bytes_max,
+        };
+        self.pace.assess(now, backlog);
+        if self.is_slowed() != was_slowed {
+            self.show_flow_control();
+        }
         Ok(())
     }
 
@@ -722,16 +682,6 @@ pub(super) enum Doorbells {
     Owed,
 }
 
-/// A client is behind if its queue holds more than 1/`BEHIND_SHARE` of the limit, until the queue
-/// is empty. The threshold is far above the bursts that clients send before they read: some clients
-/// repeat a refused multicast without reading in between.
-const BEHIND_SHARE: usize = 4;
-/// It must also have sent 1/`SENT_SHARE` of the limit itself. That is little, because each of
-/// many senders adds only a part of its own queue, and must still be held back in time.
-const SENT_SHARE: usize = 256;
-/// All connections of a [watcher](Connection::watcher) together may queue 1/`WATCHER_SHARE` of the
-/// limit for one client.
-const WATCHER_SHARE: usize = 4;
 /// The flow-control value with which libraries still send all requests except cpg multicasts.
 const NO_MULTICASTS: u32 = 2;
 /// Minimum size at which an event with a cmap value is shared between clients.

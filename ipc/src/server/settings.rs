@@ -79,11 +79,11 @@ pub struct Limits {
     pub descriptors_reserved: u64,
     /// How long a client may take to send its hello.
     pub handshake_timeout: Duration,
-    /// Bytes of events queued for one client, besides those in its ring. A client that exceeds the
-    /// limit is disconnected, unless it may [transfer state](super::Server::allow_state_transfer).
-    pub event_queue_bytes_max: usize,
-    /// Bytes of events queued for all clients together.
-    pub event_queues_bytes_max: usize,
+    /// Bytes of events that wait for all clients together, besides those in their rings. At the
+    /// limit, the client that is furthest behind is disconnected.
+    pub unread_bytes_max: usize,
+    /// The same for the connections of one unprivileged user to services other than cpg and evs.
+    pub watcher_bytes_max: usize,
     /// Zero-copy buffers of one client.
     pub zero_copy_buffers_max: usize,
     /// Requests read from one client before the next client's turn.
@@ -113,8 +113,8 @@ impl Default for Limits {
             connect_interval: Duration::from_millis(30),
             descriptors_reserved: 64,
             handshake_timeout: Duration::from_secs(2),
-            event_queue_bytes_max: 64 * MIB,
-            event_queues_bytes_max: 256 * MIB,
+            unread_bytes_max: 256 * MIB,
+            watcher_bytes_max: 16 * MIB,
             zero_copy_buffers_max: 8,
             turn_requests_max: 64,
             turn_bytes_max: MIB / 4,
@@ -165,23 +165,21 @@ pub enum GoneCause {
     /// The client closed the connection, or its process exited.
     #[error("the client closed the connection")]
     Closed,
-    /// The client does not read its events.
-    #[error("unread events take {bytes} bytes, the limit is {max}")]
-    EventQueueFull {
+    /// An unprivileged user does not read the changes that it tracks.
+    #[error("its user's unread events take {bytes} bytes, the limit is {max}")]
+    WatcherLimit {
         /// Bytes that would be queued.
         bytes: usize,
-        /// The client's limit in bytes, usually [`Limits::event_queue_bytes_max`].
+        /// The limit in bytes, [`Limits::watcher_bytes_max`].
         max: usize,
     },
     /// The unread events of all clients exceed the limit. This user has the largest backlog, and
     /// this client the largest among that user's.
     #[error(
-        "{bytes} bytes of unread events, the limit for all clients is {max}; this user has the most"
+        "it is furthest behind, and the unread events of all clients exceed system.unread_bytes ({max})"
     )]
-    EventQueuesFull {
-        /// Bytes that would be queued for all clients.
-        bytes: usize,
-        /// The limit in bytes, [`Limits::event_queues_bytes_max`].
+    UnreadLimit {
+        /// The limit in bytes, [`Limits::unread_bytes_max`].
         max: usize,
     },
     /// An event does not fit the client's channel. Without the event, the client would have a gap

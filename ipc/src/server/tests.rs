@@ -192,8 +192,7 @@ impl Drop for Running {
 /// One client may queue 39 messages of [`Running::deliver`], and all together 99.
 fn small_queue() -> Limits {
     Limits {
-        event_queue_bytes_max: 4_000_000,
-        event_queues_bytes_max: 10_000_000,
+        unread_bytes_max: 10_000_000,
         ..Limits::default()
     }
 }
@@ -292,7 +291,7 @@ fn next_event(client: &mut Client) -> Event {
     }
 }
 
-fn wait_until(what: &str, is_so: impl Fn() -> bool) {
+fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     let start = Instant::now();
     while !is_so() {
         assert!(start.elapsed() < LONG, "waiting for {what}");
@@ -619,7 +618,7 @@ fn one_user_with_many_busy_clients_delays_no_other_user() {
 #[ignore = "needs root"]
 fn the_user_with_the_most_unread_events_makes_room_not_the_client() {
     let limits = Limits {
-        event_queues_bytes_max: 5_000_000,
+        unread_bytes_max: 5_000_000,
         ..Limits::default()
     };
     let running = Running::start("users", Transport::SharedMemory, limits);
@@ -643,49 +642,48 @@ fn the_user_with_the_most_unread_events_makes_room_not_the_client() {
         friend_ids.iter().for_each(|id| send(*id, 13));
     });
     let (client, cause) = running.gone();
-    assert!(
-        matches!(cause, GoneCause::EventQueuesFull { .. }),
-        "{cause}"
-    );
+    assert!(matches!(cause, GoneCause::UnreadLimit { .. }), "{cause}");
     assert!(
         friend_ids.contains(&client),
         "root's client has the most, but its user has fewer"
     );
 }
 
-#[test]
-fn a_client_that_is_behind_is_held_only_for_what_it_sends_itself() {
-    let running = Running::start("behind", Transport::SharedMemory, small_queue());
+/// A client with 20 queued events, which has sent much and has just read one.
+fn slowed(running: &Running) -> (Client, ClientId) {
     let (mut client, id) = running.join();
     // Ten events fit into the ring.
-    running.deliver(id, 30);
-    assert!(!running.is_held());
-    running.multicast(&mut client, 10);
-    running.deliver(id, 1);
-    assert!(!running.is_held());
-
+    running.deliver(id, 31);
     running.multicast(&mut client, 100_000);
-    running.deliver(id, 1);
-    assert!(running.is_held());
-    for _ in 0..32 {
+    // It stays a reader, however late the server looks.
+    wait_until("the client is slowed down", || {
         next_event(&mut client);
-    }
-    running.deliver(id, 30);
-    assert!(!running.is_held(), "it had caught up in between");
+        running.deliver(id, 1);
+        running.is_held()
+    });
+    (client, id)
 }
 
 #[test]
-fn only_the_limit_for_all_ends_a_state_transfer() {
+fn a_client_that_is_slowed_down_and_stops_reading_may_send_again() {
+    let running = Running::start("behind", Transport::SharedMemory, small_queue());
+    let (mut client, _) = slowed(&running);
+    wait_until("the client may send", || !running.is_held());
+    running.multicast(&mut client, 100_000);
+}
+
+#[test]
+fn a_client_that_never_reads_is_refused_nothing_until_the_limit() {
     let running = Running::start("transfer", Transport::SharedMemory, small_queue());
-    let (mut root, root_id) = running.join();
-    running.with(move |server| server.allow_state_transfer(root_id));
+    let (mut client, id) = running.join();
     for _ in 0..100 {
-        running.multicast(&mut root, 100_000);
-        running.deliver(root_id, 1);
+        running.multicast(&mut client, 100_000);
+        running.deliver(id, 1);
     }
-    running.deliver(root_id, 20);
-    assert!(
-        matches!(running.gone(), (id, GoneCause::EventQueueFull { max: 10_000_000, .. }) if id == root_id)
+    running.deliver(id, 20);
+    assert_eq!(
+        running.gone(),
+        (id, GoneCause::UnreadLimit { max: 10_000_000 })
     );
 }
 
@@ -693,7 +691,7 @@ fn only_the_limit_for_all_ends_a_state_transfer() {
 #[ignore = "needs root"]
 fn a_user_who_only_watches_has_one_small_queue_for_all_connections() {
     let limits = Limits {
-        event_queue_bytes_max: 8_000_000,
+        watcher_bytes_max: 2_000_000,
         ..Limits::default()
     };
     let running = Running::start_as(
@@ -719,7 +717,7 @@ fn a_user_who_only_watches_has_one_small_queue_for_all_connections() {
             .for_each(|id| (0..18).for_each(|_| server.notify(*id, &event)));
     });
     assert!(
-        matches!(running.gone(), (id, GoneCause::EventQueueFull { max: 2_000_000, .. }) if id == ids[2])
+        matches!(running.gone(), (id, GoneCause::WatcherLimit { max: 2_000_000, .. }) if id == ids[2])
     );
 }
 
@@ -748,9 +746,9 @@ fn events_that_the_owner_holds_count_against_the_limit() {
     running.with(move |server| server.set_held_bytes([(held, 7_000_000)].into_iter()));
     // Ten events fit into the ring, so 4 MB are queued.
     running.deliver(behind, 50);
-    assert!(matches!(running.gone(), (id, GoneCause::EventQueuesFull { .. }) if id == held));
+    assert!(matches!(running.gone(), (id, GoneCause::UnreadLimit { .. }) if id == held));
     running.with(move |server| server.set_held_bytes([(behind, 7_000_000)].into_iter()));
-    assert!(matches!(running.gone(), (id, GoneCause::EventQueuesFull { .. }) if id == behind));
+    assert!(matches!(running.gone(), (id, GoneCause::UnreadLimit { .. }) if id == behind));
 }
 
 #[test]

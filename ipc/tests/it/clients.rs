@@ -12,7 +12,7 @@ use ipc::{
         CsError, Service,
         cpg::{ATOMIC_MESSAGE_BYTES_MAX, GroupName, IterationKind, Reason},
     },
-    server::{Limits, ServerSettings, Transport},
+    server::Transport,
 };
 
 use crate::daemon::{Daemon, instance, settings};
@@ -308,17 +308,10 @@ fn unread_events_are_kept_in_order_and_delivered_later() {
 }
 
 #[test]
-fn a_client_that_sends_without_reading_is_held_back_and_not_cut_off() {
+fn a_client_that_sends_without_reading_loses_nothing() {
     for transport in BOTH {
         let instance = instance("eager");
-        let limits = Limits {
-            event_queue_bytes_max: 4_000_000,
-            ..Limits::default()
-        };
-        let _daemon = Daemon::start(ServerSettings {
-            limits,
-            ..settings(&instance, transport)
-        });
+        let _daemon = Daemon::start(settings(&instance, transport));
         let eager = Client::connect(Some(&instance)).expect("connected");
         eager.join(name(b"eager")).expect("joined");
         for number in 0..200_u32 {
@@ -337,17 +330,9 @@ fn a_client_that_sends_without_reading_is_held_back_and_not_cut_off() {
 }
 
 #[test]
-fn a_client_that_sends_large_messages_without_reading_is_held_back_by_answers() {
-    // Flow control would stop libcpg between two fragments, while the program cannot read.
+fn a_client_that_sends_large_messages_without_reading_loses_nothing() {
     let instance = instance("eager-large");
-    let limits = Limits {
-        event_queue_bytes_max: 8_000_000,
-        ..Limits::default()
-    };
-    let _daemon = Daemon::start(ServerSettings {
-        limits,
-        ..settings(&instance, Transport::SharedMemory)
-    });
+    let _daemon = Daemon::start(settings(&instance, Transport::SharedMemory));
     let eager = Client::connect(Some(&instance)).expect("connected");
     eager.join(name(b"eager")).expect("joined");
     let large = pattern(ATOMIC_MESSAGE_BYTES_MAX + 100);

@@ -344,9 +344,6 @@ pub enum Effect {
         /// Its limit.
         flow: FlowControl,
     },
-    /// This client sends its whole state to a new member of its group, and reads nothing meanwhile.
-    /// From now on, let it have more unread events than others.
-    AllowStateTransfer(ClientId),
     /// Let the clients of these users and groups connect from now on, besides root's. The node
     /// itself decides what a connected client may request.
     Authorise(Access),

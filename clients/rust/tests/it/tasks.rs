@@ -7,7 +7,7 @@ use corosync_client::{
     cpg::{ATOMIC_MESSAGE_BYTES_MAX, AsyncClient, Event, Events, GroupName},
     reconnect::Backoff,
 };
-use ipc::server::{Limits, ServerSettings, Transport};
+use ipc::server::Transport;
 use tokio::time::timeout;
 
 use crate::daemon::{Daemon, instance, settings};
@@ -121,18 +121,9 @@ async fn futures_poll_once<F: Future>(mut future: std::pin::Pin<&mut F>) -> Opti
 
 #[test]
 fn a_task_that_sends_before_it_reads_loses_nothing() {
-    // The daemon delays the messages of a client that does not read. So the waiting multicasts must
-    // store the events.
     run(async {
         let instance = instance("task eager");
-        let limits = Limits {
-            event_queue_bytes_max: 4_000_000,
-            ..Limits::default()
-        };
-        let _daemon = Daemon::start(ServerSettings {
-            limits,
-            ..settings(&instance, Transport::SharedMemory)
-        });
+        let _daemon = Daemon::start(settings(&instance, Transport::SharedMemory));
         let (client, mut events) = joined(&instance).await;
         for number in 0..200_u32 {
             let mut large = vec![0; 100_000];

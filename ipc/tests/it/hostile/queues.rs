@@ -9,7 +9,7 @@ use super::*;
 #[test]
 fn a_client_that_never_reads_its_events_is_cut_off() {
     let limits = Limits {
-        event_queue_bytes_max: 4_000_000,
+        unread_bytes_max: 4_000_000,
         ..Limits::default()
     };
     let (daemon, instance, good) = world("unread", limits);
@@ -34,7 +34,7 @@ fn a_client_that_never_reads_its_events_is_cut_off() {
     assert_eq!(cut_off[0].pid, 7);
     assert!(matches!(
         daemon.gone(),
-        GoneCause::EventQueueFull { max: 4_000_000, .. }
+        GoneCause::UnreadLimit { max: 4_000_000 }
     ));
     // 10 events fit into the ring, and 39 are queued.
     assert!((49..=52).contains(&sent), "{sent}");
@@ -45,7 +45,7 @@ fn a_client_that_never_reads_its_events_is_cut_off() {
 #[test]
 fn all_clients_together_have_a_bound() {
     let limits = Limits {
-        event_queues_bytes_max: 1_000_000,
+        unread_bytes_max: 1_000_000,
         ..Limits::default()
     };
     let (daemon, instance, good) = world("together", limits);
@@ -69,7 +69,7 @@ fn all_clients_together_have_a_bound() {
     for _ in &bad {
         assert!(matches!(
             daemon.gone(),
-            GoneCause::EventQueuesFull { max: 1_000_000, .. }
+            GoneCause::UnreadLimit { max: 1_000_000 }
         ));
     }
     works(&good);
@@ -78,7 +78,7 @@ fn all_clients_together_have_a_bound() {
 #[test]
 fn the_client_that_leaves_the_most_unread_makes_room_for_the_others() {
     let limits = Limits {
-        event_queues_bytes_max: 1_000_000,
+        unread_bytes_max: 1_000_000,
         ..Limits::default()
     };
     let (daemon, instance, good) = world("hoarder", limits);
@@ -113,7 +113,7 @@ fn the_client_that_leaves_the_most_unread_makes_room_for_the_others() {
     send(12);
     assert!(matches!(
         daemon.gone(),
-        GoneCause::EventQueuesFull { max: 1_000_000, .. }
+        GoneCause::UnreadLimit { max: 1_000_000 }
     ));
     assert!(hoarder.is_cut_off() && slow.is_open());
     works(&good);

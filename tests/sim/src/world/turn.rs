@@ -427,10 +427,7 @@ impl World {
                 Effect::FlowControl(flow) => self.flow(index, flow),
                 Effect::ClientFlowControl { client, flow } => self.client_flow(index, client, flow),
                 // All simulated clients are root's, and their unread events have no limit.
-                Effect::Authorise(_)
-                | Effect::Denied(_)
-                | Effect::AllowStateTransfer(_)
-                | Effect::LogLevel(_) => {}
+                Effect::Authorise(_) | Effect::Denied(_) | Effect::LogLevel(_) => {}
                 Effect::Ready => self.ready(index),
                 Effect::Status(line) => self.log(index, || line),
                 // Configuration files are always valid, and equal except for the key files.
