@@ -64,19 +64,11 @@ pub(crate) async fn send<P: Protocol>(
 ) -> Result<(), Error> {
     coop::consume_budget().await;
     while core.try_send(request, urgency)? == Sent::NotNow {
-        give_way(core).await?;
+        sleep(PAUSE).await;
     }
     while !core.try_flush()? {
-        give_way(core).await?;
+        sleep(PAUSE).await;
     }
-    Ok(())
-}
-
-/// Pauses, so that the daemon can make progress. If no more events can be parked, the task that
-/// reads events must run.
-async fn give_way<P: Protocol>(core: &Core<P>) -> Result<(), Error> {
-    core.park()?;
-    sleep(PAUSE).await;
     Ok(())
 }
 
@@ -162,7 +154,7 @@ impl<P: Protocol> EventStream<P> {
         }
         let progress = ready!(coop::poll_proceed(context));
         loop {
-            match self.core.poll_event(Look::DecoderState, context.waker()) {
+            match self.core.try_event(Look::DecoderState) {
                 Ok(Some(event)) => {
                     progress.made_progress();
                     return Poll::Ready(Some(Ok(event)));
@@ -186,11 +178,7 @@ impl<P: Protocol> EventStream<P> {
             if let Some(end) = &self.end {
                 end.clear();
             }
-            if let Some(event) = self
-                .core
-                .poll_event(Look::Closer, context.waker())
-                .transpose()
-            {
+            if let Some(event) = self.core.try_event(Look::Closer).transpose() {
                 self.is_over = event.is_err();
                 progress.made_progress();
                 return Poll::Ready(Some(event));

@@ -1,16 +1,10 @@
 //! A connection shared by all threads of a process, and blocking waits on it.
 
 use std::{
-    collections::VecDeque,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicUsize, Ordering},
-    },
-    task::Waker,
+    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
-use bytes::Bytes;
 use ipc::{
     client::{Connection, Events, Readiness, Replies, Requests, Sent, Urgency},
     message::{CsError, Encode},
@@ -33,8 +27,6 @@ pub(crate) struct Core<P: Protocol> {
     requests: Mutex<Requests>,
     inbox: Mutex<Inbox<P>>,
     readiness: Readiness,
-    /// Number of threads that wait for events. While it is not 0, other calls need not read events.
-    readers: AtomicUsize,
     /// How long a call waits for a busy service; see [`BusyLimit`]. `None`: without limit.
     busy_timeout: Option<Duration>,
 }
@@ -43,13 +35,7 @@ pub(crate) struct Core<P: Protocol> {
 #[derive(Debug)]
 struct Inbox<P: Protocol> {
     events: Events,
-    /// Events that a waiting call has taken from the connection.
-    parked: VecDeque<Bytes>,
-    parked_bytes: usize,
     memory: P::DecoderState,
-    /// The task that waits for events. A call that parks an event must wake it, because the task
-    /// then no longer sees the event on the descriptor.
-    waker: Option<Waker>,
 }
 
 /// How to check for events.
@@ -63,13 +49,6 @@ pub(crate) enum Look {
     DecoderState,
     /// Also check the descriptor.
     Closer,
-}
-
-/// Whether more events can be parked.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Room {
-    Some,
-    None,
 }
 
 impl<P: Protocol> Core<P> {
@@ -86,12 +65,8 @@ impl<P: Protocol> Core<P> {
             readiness: events.readiness(),
             inbox: Mutex::new(Inbox {
                 events,
-                parked: VecDeque::new(),
-                parked_bytes: 0,
                 memory: P::DecoderState::default(),
-                waker: None,
             }),
-            readers: AtomicUsize::new(0),
             busy_timeout: None,
         })
     }
@@ -130,7 +105,7 @@ impl<P: Protocol> Core<P> {
                 Step::Again => busy = self.busy_limit(),
                 Step::Later => {
                     busy.check()?;
-                    self.give_way(LATER)?;
+                    self.readiness.pause(LATER)?;
                 }
             }
         }
@@ -149,13 +124,12 @@ impl<P: Protocol> Core<P> {
     ) -> Result<(), Error> {
         while self.try_send(request, urgency)? == Sent::NotNow {
             busy.check()?;
-            self.give_way(PAUSE)?;
+            self.readiness.pause(PAUSE)?;
         }
         // The request is in the queue, and an error would tell the program to send it again. So
         // this wait has no limit. It is short: the daemon reads its notifications even while flow
         // control holds back requests.
         while !self.try_flush()? {
-            self.park()?;
             self.readiness.pause(PAUSE)?;
         }
         Ok(())
@@ -184,9 +158,6 @@ impl<P: Protocol> Core<P> {
         self.check_process()?;
         // A deadline that overflows the clock means no timeout.
         let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
-        // From here on, other threads' calls park no events. One that was parked between the look
-        // into the inbox and the wait would not wake this thread.
-        let _reader = Reader::new(&self.readers);
         loop {
             if let Some(event) = lock(&self.inbox).next(Look::Closer)? {
                 return Ok(Some(event));
@@ -199,83 +170,32 @@ impl<P: Protocol> Core<P> {
         }
     }
 
-    /// The next event, if there is one. Otherwise it stores `waker`, which is woken when another
-    /// call parks an event.
+    /// The next event, if there is one.
     #[cfg(feature = "async")]
-    pub(crate) fn poll_event(&self, look: Look, waker: &Waker) -> Result<Option<P::Event>, Error> {
-        let mut inbox = lock(&self.inbox);
-        let event = inbox.next(look)?;
-        if event.is_none() {
-            match &mut inbox.waker {
-                Some(known) => known.clone_from(waker),
-                none => *none = Some(waker.clone()),
-            }
-        }
-        Ok(event)
+    pub(crate) fn try_event(&self, look: Look) -> Result<Option<P::Event>, Error> {
+        lock(&self.inbox).next(look)
     }
 
     /// Descriptors that become readable when there may be an event.
     pub(crate) fn readiness(&self) -> &Readiness {
         &self.readiness
     }
-
-    /// Parks the available events, unless a reader takes them. Without this, the daemon could wait
-    /// until this client reads, while the client waits for the daemon.
-    pub(crate) fn park(&self) -> Result<Room, Error> {
-        let mut inbox = lock(&self.inbox);
-        if self.readers.load(Ordering::SeqCst) > 0 {
-            Ok(Room::Some)
-        } else {
-            inbox.park()
-        }
-    }
-
-    /// Pauses, so that the daemon can make progress.
-    fn give_way(&self, time: Duration) -> Result<(), Error> {
-        match self.park()? {
-            Room::None => Err(Error::Unread),
-            Room::Some => Ok(self.readiness.pause(time)?),
-        }
-    }
 }
 
 impl<P: Protocol> Inbox<P> {
     fn next(&mut self, look: Look) -> Result<Option<P::Event>, Error> {
         loop {
-            let bytes = match self.parked.pop_front() {
-                Some(bytes) => {
-                    self.parked_bytes -= bytes.len();
-                    bytes
-                }
-                None => {
-                    let bytes = match look {
-                        Look::DecoderState => self.events.try_read()?,
-                        Look::Closer => self.events.try_next()?,
-                    };
-                    match bytes {
-                        Some(bytes) => bytes,
-                        None => return Ok(None),
-                    }
-                }
+            let bytes = match look {
+                Look::DecoderState => self.events.try_read()?,
+                Look::Closer => self.events.try_next()?,
+            };
+            let Some(bytes) = bytes else {
+                return Ok(None);
             };
             if let Some(event) = P::decode_event(&mut self.memory, bytes)? {
                 return Ok(Some(event));
             }
         }
-    }
-
-    fn park(&mut self) -> Result<Room, Error> {
-        while self.parked_bytes < PARKED_BYTES_MAX {
-            let Some(event) = self.events.try_next()? else {
-                return Ok(Room::Some);
-            };
-            self.parked_bytes += event.len();
-            self.parked.push_back(event);
-            if let Some(waker) = self.waker.take() {
-                waker.wake();
-            }
-        }
-        Ok(Room::None)
     }
 }
 
@@ -300,29 +220,11 @@ impl BusyLimit {
     }
 }
 
-/// Registers a thread that waits for events.
-struct Reader<'a>(&'a AtomicUsize);
-
-impl<'a> Reader<'a> {
-    fn new(readers: &'a AtomicUsize) -> Self {
-        readers.fetch_add(1, Ordering::SeqCst);
-        Self(readers)
-    }
-}
-
-impl Drop for Reader<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::SeqCst);
-    }
-}
-
 /// Locks a mutex, even if it is poisoned: the protected data is consistent between two calls.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Size limit for parked events, in bytes.
-const PARKED_BYTES_MAX: usize = 64 << 20;
 /// Interval for checking whether the queue has room. The daemon does not signal this.
 const PAUSE: Duration = Duration::from_micros(500);
 /// Pause before a request is repeated, after the service has returned `CS_ERR_TRY_AGAIN`.

@@ -127,7 +127,7 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::Disconnected`]. With the other errors, no member receives the message:
-    /// [`Error::Unread`]; [`Error::TooBig`] from 4 GiB on; [`CsError::TooBig`] above the user's limit;
+    /// [`Error::TooBig`] from 4 GiB on; [`CsError::TooBig`] above the user's limit;
     /// [`CsError::NotExist`] or [`CsError::Access`] for fragments without a group or the right.
     pub fn multicast(&self, guarantee: Guarantee, message: &[u8]) -> Result<(), Error> {
         if message.len() > ATOMIC_MESSAGE_BYTES_MAX {

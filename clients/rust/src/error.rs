@@ -61,12 +61,6 @@ pub enum Error {
     /// Nothing was sent. Try again later.
     #[error("the call would block")]
     WouldBlock,
-    /// This client sends messages but does not read its events: 64 MiB of them are stored, and
-    /// the call would have to wait for the daemon.
-    ///
-    /// The call has had no effect. Read events, then repeat it.
-    #[error("64 MiB of events are unread: read events before sending")]
-    Unread,
     /// The service returned an error code. The documentation of each call explains its codes.
     #[error("the service answered {0}")]
     Service(CsError),
@@ -118,7 +112,7 @@ impl Error {
     pub fn code(&self) -> CsError {
         match self {
             Self::Service(code) => *code,
-            Self::NotReady | Self::WouldBlock | Self::Unread => CsError::TryAgain,
+            Self::NotReady | Self::WouldBlock => CsError::TryAgain,
             Self::TooBig { .. } => CsError::TooBig,
             Self::Forked => CsError::BadHandle,
             Self::Impostor(_) => CsError::Security,

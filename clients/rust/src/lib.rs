@@ -29,16 +29,15 @@
 //!
 //! - **Calls wait.** Where corosync's C libraries return `CS_ERR_TRY_AGAIN`, these calls wait and
 //!   retry. This happens while the membership changes, while the daemon's queues are full, and
-//!   while this client has too many unread events. `with_busy_timeout` limits the wait for blocking
-//!   clients.
+//!   while this client sends much faster than it reads. `with_busy_timeout` limits the wait for
+//!   blocking clients.
 //! - **An error is final** for its call. [`Error`] describes how to handle each kind; each call
 //!   lists its codes.
 //! - **Calls need a right** of the program's user (`uidgid` in the configuration): `read` to ask
 //!   and to track, `use` to join and to send, and `manage` to control the daemon, to change votes
 //!   and to write to cmap. Without it, a call fails with [`CsError::Access`] and has no effect.
 //! - **Events must be read** with [`dispatch`](cpg::Client::dispatch) or from the stream. If a
-//!   client does not read its events, the daemon first delays its messages and finally disconnects
-//!   it.
+//!   client does not read its events, the daemon disconnects it at its memory limit.
 //! - **A lost connection is not restored.** [`reconnect`] describes how to start a new one.
 //! - **A connection belongs to one process.** After a fork, the child gets [`Error::Forked`] and
 //!   must open its own.

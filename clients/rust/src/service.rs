@@ -9,8 +9,7 @@ macro_rules! clients {
         ///
         /// All threads of the process may use it. Calls run one at a time;
         /// [`dispatch`](Self::dispatch) can wait at the same time. Calls wait while the membership
-        /// changes and while queues are full. Events that arrive during such a wait are stored, at
-        /// most 64 MiB, and returned first.
+        /// changes and while queues are full.
         #[derive(Debug)]
         pub struct Client {
             core: crate::core::Core<$protocol>,
@@ -70,8 +69,8 @@ macro_rules! clients {
 
         impl std::os::fd::AsFd for Client {
             /// Readable when [`Client::dispatch`] may return an event, and when the connection
-            /// ends. It does not show events that are stored in the client. So call `dispatch` with
-            /// a zero timeout until it returns `None`, before waiting for this descriptor.
+            /// ends. Call `dispatch` with a zero timeout until it returns `None`, before waiting for
+            /// this descriptor.
             fn as_fd(&self) -> std::os::fd::BorrowedFd<'_> {
                 self.core.readiness().as_fd()
             }

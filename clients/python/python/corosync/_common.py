@@ -53,7 +53,6 @@ class Error(Exception):
 
     - `ErrorCode.ACCESS`: the program's user may not do this (``uidgid`` in the daemon's configuration).
     - `ErrorCode.BAD_HANDLE`: the connection is not open, or belongs to the parent process.
-    - `ErrorCode.TRY_AGAIN`: the call would have to wait while 64 MiB of events are unread. It has had no effect.
     - `ErrorCode.LIBRARY`: a system call failed, or the daemon sent invalid data.
     """
 

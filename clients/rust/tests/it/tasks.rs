@@ -141,10 +141,9 @@ fn a_task_that_sends_before_it_reads_loses_nothing() {
 
 #[test]
 fn calls_of_one_task_do_not_take_events_from_another() {
-    // Waiting calls take events from the connection. The reader sleeps at that time and must be
-    // woken.
+    // The reader sleeps while the calls wait, and must be woken.
     run(async {
-        let instance = instance("task parked");
+        let instance = instance("task waits");
         let daemon = Daemon::start(settings(&instance, Transport::SharedMemory));
         let (client, mut events) = joined(&instance).await;
         let reader = tokio::spawn(async move {
