@@ -4,6 +4,7 @@
 //! be the same, unless `compatibility.md` lists the difference. `FROM` and `SEEDS` select the sequences.
 
 mod accepted;
+mod backlog;
 mod sequence;
 mod subject;
 
@@ -24,9 +25,10 @@ use crate::rounds::setting;
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::{DebianCorosync, Libcfg, Libcpg, Libquorum};
-    system_tests![
+    let calls = system_tests![
         [DebianCorosync, Libcfg, Libcpg, Libquorum] random_calls_have_the_same_effects_as_on_corosync,
-    ]
+    ];
+    [calls, backlog::tests()].concat()
 }
 
 fn random_calls_have_the_same_effects_as_on_corosync() {
