@@ -681,8 +681,10 @@ impl Server {
             return;
         };
         self.closed += 1;
-        // While the word is set, libqb returns "try again" without a look at the connection.
-        connection.channel.set_flow_control(0);
+        // While flow control is on or the request ring is full, libqb returns "try again" without a
+        // look at the socket. That must fail first, or the client could fill the ring again.
+        let _ = rustix::net::shutdown(&connection.peer.socket, rustix::net::Shutdown::Read);
+        connection.channel.abandon_requests();
         self.shared
             .queued_bytes
             .remove(connection.watcher(), connection.queue_bytes());

@@ -278,6 +278,14 @@ impl ClientChannel {
             Self::Sockets(sockets) => sockets.set_flow_control(value),
         }
     }
+
+    /// The connection ends: lets the client's next request pass, so that it notices.
+    pub(super) fn abandon_requests(&self) {
+        self.set_flow_control(0);
+        if let Self::Rings(rings) = self {
+            rings.abandon_requests();
+        }
+    }
 }
 
 fn sent_to_ring(result: Result<(), WriteError>) -> Result<Sent, GoneCause> {

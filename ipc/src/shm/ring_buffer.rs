@@ -183,6 +183,15 @@ impl Reader {
         unsafe { pool.set_len(bytes) };
         pool.split().freeze()
     }
+
+    /// Shows the writer a ring with one unread word. With equal indices, it would ask the semaphore,
+    /// which still counts the chunks.
+    pub(super) fn abandon(&self) {
+        let words = words(&self.data);
+        let write = self.header.u32(WRITE_INDEX).load(Ordering::Acquire) % words;
+        let read = wrap(&self.data, write + words - 1);
+        self.header.u32(READ_INDEX).store(read, Ordering::Release);
+    }
 }
 
 /// The writing end of a ring.

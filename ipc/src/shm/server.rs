@@ -114,6 +114,11 @@ impl ServerRings {
         self.requests.read(pool)
     }
 
+    /// Makes room in the request ring. No request may be read afterwards.
+    pub(crate) fn abandon_requests(&self) {
+        self.requests.abandon();
+    }
+
     /// Writes a reply. The client waits for it on the reply ring's semaphore.
     pub(crate) fn write_reply(&mut self, reply: &impl Encode) -> Result<(), WriteError> {
         self.replies.write(reply)
