@@ -1,24 +1,22 @@
 //! Decides whether the frames of a visit are relayed from member to member.
 //!
 //! A sender that sends each frame to every member uploads it once for each of them. In a larger
-//! ring, it sends the frames of a large batch to the next member only, and each member forwards
-//! them (`Links::open_relayed`). Frames and token take the same route, so the token does not
-//! overtake them. A frame that is lost on the way is missing at all members downstream. If that
-//! happens often, the sender sends directly for a while.
+//! ring with a backlog, it sends the frames of a large batch to the next member only, and each
+//! member forwards them (`Links::open_relayed`). Frames and token take the same route, so the token
+//! does not overtake them. A frame that is lost on the way is missing at all members downstream. If
+//! that happens often, the sender sends directly for a while.
 
-use std::{collections::VecDeque, ops::Range};
+use std::{collections::VecDeque, ops::Range, time::Duration};
 
-use crate::{
-    links::Routing,
-    ring_id::RingId,
-    wire::{Seq, Token},
-};
+use crate::{links::Routing, ring_id::RingId, time::Instant, wire::Token};
 
 /// The decision of one node in one ring.
 #[derive(Debug)]
 pub(crate) struct Relaying {
     /// The ring is large enough.
     is_possible: bool,
+    /// Until when the ring counts as having a backlog.
+    backlog_until: Instant,
     /// The sequence numbers of the last relayed batches.
     recent: VecDeque<Range<u64>>,
     /// Frames that were relayed in the current sample, and how many requests for them there were.
@@ -34,6 +32,9 @@ pub(crate) struct Relaying {
 const MEMBERS_MIN: usize = 5;
 /// Smaller batches are sent directly, because they arrive sooner that way.
 const BATCH_MIN: usize = 4;
+/// How long a backlog counts. A saturated sender empties its queue now and then, and that batch
+/// would block a slow port if it were sent once for each member.
+const BACKLOG_LASTS: Duration = Duration::from_millis(250);
 /// Batches that are remembered. Frames are requested up to two visits later; requests for older
 /// frames have other causes.
 const BATCHES: usize = 4;
@@ -51,6 +52,7 @@ impl Relaying {
     pub(crate) fn new(members: usize) -> Self {
         Self {
             is_possible: members >= MEMBERS_MIN,
+            backlog_until: Instant::ZERO,
             recent: VecDeque::new(),
             sent: 0,
             requested: 0,
@@ -76,12 +78,18 @@ impl Relaying {
         }
     }
 
-    /// How the frames of a batch are sent. The batch has `count` frames, and `last` is its highest
+    /// How the frames of a batch are sent. The batch has `count` frames, and ends at the token's
     /// sequence number.
-    pub(crate) fn choose(&mut self, last: Seq, count: usize) -> Routing {
-        if !self.is_possible || count < BATCH_MIN {
+    pub(crate) fn choose(&mut self, now: Instant, token: &Token, count: usize) -> Routing {
+        if token.backlog > 0 {
+            self.backlog_until = now + BACKLOG_LASTS;
+        }
+        // Without a backlog, the network carries all that the members want to send. Relaying would
+        // gain nothing, and delay each frame by a hop for each member before its receiver.
+        if !self.is_possible || count < BATCH_MIN || now >= self.backlog_until {
             return Routing::Usual;
         }
+        let last = token.seq;
         if self.direct > 0 {
             self.direct -= 1;
             return Routing::Usual;
@@ -109,7 +117,11 @@ impl Relaying {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{identity::NodeId, ring_id::RingSeq, wire::RetransmitRange};
+    use crate::{
+        identity::NodeId,
+        ring_id::RingSeq,
+        wire::{RetransmitRange, Seq},
+    };
 
     fn ring() -> RingId {
         RingId {
@@ -119,12 +131,22 @@ mod tests {
         }
     }
 
+    fn saturated(seq: u64) -> Token {
+        Token {
+            seq: Seq(seq),
+            backlog: 1,
+            ..Token::first(ring())
+        }
+    }
+
     /// Runs this many visits with 40 frames each, of which `requested` are requested again. Returns
     /// how many batches were relayed.
     fn visits(relaying: &mut Relaying, visits: u64, requested: u16) -> usize {
         let mut relayed = 0;
         for visit in 1..=visits {
-            relayed += usize::from(relaying.choose(Seq(visit * 100), 40) == Routing::Relayed);
+            relayed += usize::from(
+                relaying.choose(Instant::ZERO, &saturated(visit * 100), 40) == Routing::Relayed,
+            );
             let first = Seq(visit * 100 - 10);
             let rtr = vec![RetransmitRange {
                 ring: ring(),
@@ -143,11 +165,37 @@ mod tests {
     }
 
     #[test]
-    fn large_batches_in_large_rings_are_relayed() {
-        assert_eq!(Relaying::new(4).choose(Seq(100), 100), Routing::Usual);
+    fn large_batches_in_large_rings_with_a_backlog_are_relayed() {
+        assert_eq!(
+            Relaying::new(4).choose(Instant::ZERO, &saturated(100), 100),
+            Routing::Usual
+        );
         let mut relaying = Relaying::new(5);
-        assert_eq!(relaying.choose(Seq(3), 3), Routing::Usual);
-        assert_eq!(relaying.choose(Seq(100), 97), Routing::Relayed);
+        let without_backlog = Token {
+            backlog: 0,
+            ..saturated(100)
+        };
+        assert_eq!(
+            relaying.choose(Instant::ZERO, &without_backlog, 100),
+            Routing::Usual
+        );
+        assert_eq!(
+            relaying.choose(Instant::ZERO, &saturated(3), 3),
+            Routing::Usual
+        );
+        assert_eq!(
+            relaying.choose(Instant::ZERO, &saturated(100), 97),
+            Routing::Relayed
+        );
+        for (after, routing) in [
+            (BACKLOG_LASTS / 2, Routing::Relayed),
+            (BACKLOG_LASTS, Routing::Usual),
+        ] {
+            assert_eq!(
+                relaying.choose(Instant::ZERO + after, &without_backlog, 100),
+                routing
+            );
+        }
         assert_eq!(
             visits(&mut relaying, 1_000, 1),
             1_000,

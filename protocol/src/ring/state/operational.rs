@@ -205,7 +205,7 @@ impl Operational {
         if until <= common.now {
             return self.pass(common, token);
         }
-        let routing = self.relaying.choose(token.seq, self.batch.len());
+        let routing = self.relaying.choose(common.now, &token, self.batch.len());
         self.batch
             .drain(..)
             .for_each(|frame| common.send_fresh(routing, frame));
@@ -337,7 +337,7 @@ impl Operational {
         common.timers.disarm(Timer::TokenHold);
         token.token_seq = token.token_seq.saturating_add(1);
         let precede = self.batch.len() - self.following(common, &token);
-        let routing = self.relaying.choose(token.seq, self.batch.len());
+        let routing = self.relaying.choose(common.now, &token, self.batch.len());
         let mut batch = self.batch.drain(..);
         batch
             .by_ref()

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use bytes::Buf as _;
+use ipc::message::{Event, Request, Service, cpg};
 use protocol::ring::Guarantee;
 use sim::{
     network::{Port, Quality},
@@ -324,4 +326,47 @@ fn a_second_link_does_not_hide_the_queue_of_the_first() {
         world.heal();
         world.finish();
     }
+}
+
+/// A rotation takes 80 ms, so a message waits 40 ms for the token, and needs 10 ms to its receiver.
+/// Relayed from member to member, it would need 70 ms to the last one.
+#[test]
+fn a_steady_flow_between_sites_is_not_relayed() {
+    let options = Options {
+        quality: Quality {
+            delay: Duration::from_millis(10),
+            ..Quality::default()
+        },
+        ..Options::default()
+    };
+    let mut world = World::started(seed!(), NAMES[..8].iter().copied(), options);
+    world.run_until_operational();
+    let [sender, receiver] = [0, 7].map(|node| {
+        let client = world.open(node, Service::Cpg, 7).expect("it runs");
+        let join = cpg::Request::Join {
+            group: cpg::GroupName::new(b"steady"),
+            pid: 7,
+            flags: 0,
+        };
+        world.request(client, Request::Cpg(join));
+        client
+    });
+    world.run_for(Duration::from_secs(1));
+    let mut latencies_ms = Vec::new();
+    for now_ms in 0..3_000_u32 {
+        let multicast = cpg::Request::Multicast {
+            guarantee: 2,
+            message: now_ms.to_be_bytes().repeat(16).into(),
+        };
+        world.request(sender, Request::Cpg(multicast));
+        world.run_for(Duration::from_millis(1));
+        while let Some(event) = world.read_event(receiver) {
+            if let Event::Cpg(cpg::Event::Deliver { mut message, .. }) = event {
+                latencies_ms.push(now_ms - message.get_u32());
+            }
+        }
+    }
+    latencies_ms.sort_unstable();
+    let median = latencies_ms[latencies_ms.len() / 2];
+    assert!(median <= 56, "{median} ms");
 }
