@@ -27,10 +27,7 @@ use ipc::message::{ClientId, CsError, Request, cfg, votequorum};
 use protocol::{Instant, Member, NodeId};
 use votes::{VoteState, lease::RingWatch};
 
-use self::{
-    fencing::{Fencing, ViewProgress},
-    pmxcfs::Pmxcfs,
-};
+use self::{fencing::Fencing, pmxcfs::Pmxcfs};
 use crate::{
     cfg::Cfg,
     cpg::Cpg,
@@ -43,7 +40,7 @@ use crate::{
         view::QuorumView,
     },
     quorum::Quorum,
-    votequorum::{VoteExchange, VoteOutcome, Votequorum},
+    votequorum::{VoteExchange, Votequorum},
 };
 
 /// The groups whose names begin like this need the right to manage, because their members change
@@ -155,28 +152,8 @@ impl Applications {
 
     /// Lets the rules act on a step, at its position among the events of the clients.
     pub(crate) fn follow(&mut self, step: Step<'_>, node: &mut NodeFacts<'_>, out: &mut Outbox) {
-        match step {
-            Step::Host(HostFact::SbdHasDisk) => self.fencing.set_sbd_has_disk(),
-            Step::Host(HostFact::EndedUnderPacemaker) => self.fencing.handle_restart(node.now),
-            Step::Host(HostFact::ProxmoxInstalled) => self.pmxcfs.set_installed(),
-            Step::Pause { length, timeout } => self.fencing.handle_pause(node.now, length, timeout),
-            Step::Connection => self.follow_connections(node, out),
-            Step::Join(client) => self.on_join(client, node, out),
-            Step::Delivery => {
-                self.observe_group(node, out);
-                if self.pmxcfs.is_connected() {
-                    self.advance_pmxcfs(node, out);
-                }
-            }
-            Step::Message(sender, message) => {
-                self.pmxcfs.handle_message(sender, message);
-                self.on_votes(node, out);
-            }
-            Step::Quorum(view) => self.on_quorum(view, node, out),
-            Step::Votes => self.on_votes(node, out),
-            Step::Probe => self.on_probe(node, out),
-            Step::Watch(ring) => self.on_watch(ring, node, out),
-        }
+        self.fencing.follow(step, node, out);
+        self.pmxcfs.follow(step, node, out);
     }
 
     /// Starts a sync, and returns this node's parts of it.
@@ -185,10 +162,9 @@ impl Applications {
         let Some(votequorum) = node.votequorum else {
             return Vec::new();
         };
-        self.fencing.watch_clients(node.cpg, node.cfg);
         let side = node.barrier.survivors();
         let is_quorate = votequorum.is_quorate_with(node.now, side);
-        let standing = self.fencing.begin_sync(is_quorate.then_some(side));
+        let standing = self.fencing.begin_sync(node, is_quorate.then_some(side));
         // Counts are enough, because the survivors are a subset of the last view.
         let is_intact = side.len() == votequorum.view(node.now).view.members.len();
         let host = self.pmxcfs.begin_sync(is_intact);
@@ -221,18 +197,8 @@ impl Applications {
         out: &mut Outbox,
     ) -> ViewDecision {
         self.pmxcfs.judge_last_writes(completion, node.votes());
-        self.fencing.watch_clients(node.cpg, node.cfg);
-        // This node is in a minority, and has found out late. The others may be waiting for its
-        // reset. The new view would be a sign of life for sbd.
-        let is_minority = node.votes().map(VoteExchange::outcome) == Some(VoteOutcome::TooFew);
-        let must_exit = is_minority && self.fencing.must_not_reassure_sbd(node.now);
         self.fencing
-            .activate(node.now, &completion.members, node.cpg, &mut out.outlets);
-        if must_exit {
-            ViewDecision::Exit
-        } else {
-            ViewDecision::Announce
-        }
+            .begin_view(&completion.members, node, &mut out.outlets)
     }
 
     /// The local programs that a command must not harm.
@@ -271,94 +237,7 @@ impl Applications {
     /// The clients that should read their events before this node rejoins the ring that has evicted
     /// it.
     pub(crate) fn readers_before_rejoin(&self, node: &NodeFacts<'_>) -> Vec<ClientId> {
-        fencing::readers_before_rejoin(node.cpg, node.quorum, node.admission)
-    }
-}
-
-/// The steps.
-impl Applications {
-    fn on_join(&mut self, client: ClientId, node: &mut NodeFacts<'_>, out: &mut Outbox) {
-        if node.votequorum.is_some() && node.cpg.has_joined(client, pmxcfs::GROUP) {
-            self.pmxcfs.handle_join(client, node.admission, out);
-            self.follow_connections(node, out);
-            self.advance_pmxcfs(node, out);
-        }
-    }
-
-    fn follow_connections(&mut self, node: &NodeFacts<'_>, out: &mut Outbox) {
-        self.pmxcfs
-            .follow_connections(node.admission, node.quorum, &mut out.outlets);
-    }
-
-    fn on_quorum(&mut self, view: &QuorumView, node: &NodeFacts<'_>, out: &mut Outbox) {
-        if !view.is_quorate && node.is_stalled {
-            fencing::hold_quorum_loss(node.cpg, node.quorum, node.admission, &mut out.outlets);
-        }
-        self.fencing.watch_clients(node.cpg, node.cfg);
-        self.fencing.handle_view(view);
-    }
-
-    fn on_votes(&mut self, node: &mut NodeFacts<'_>, out: &mut Outbox) {
-        self.observe_group(node, out);
-        self.count_pmxcfs(node);
-        self.advance_pmxcfs(node, out);
-    }
-
-    fn on_probe(&mut self, node: &NodeFacts<'_>, out: &mut Outbox) {
-        self.pmxcfs
-            .handle_probe(node.now, !node.is_stalled, &out.outlets);
-        // During a stall, a healthy pmxcfs may be repeating a refused send instead of reading.
-        if !node.is_stalled
-            && let Some(votes) = node.vote_state()
-        {
-            self.pmxcfs.disconnect_hung(votes, node.admission, out);
-        }
-    }
-
-    fn on_watch(&mut self, ring: RingWatch, node: &mut NodeFacts<'_>, out: &mut Outbox) {
-        self.fencing.watch_clients(node.cpg, node.cfg);
-        self.fencing.end_waits(node.now, node.cpg, out);
-        if let Some(votequorum) = node.votequorum {
-            let view = if node.barrier.is_complete() {
-                ViewProgress::Announced
-            } else if votequorum.holds_view() {
-                ViewProgress::Held(ring)
-            } else {
-                ViewProgress::Syncing
-            };
-            self.fencing
-                .follow_lease(node.now, votequorum.lease(), view);
-        }
-        if node.barrier.is_complete() {
-            // Only a rotation of the ring that clients know shows that this node was not evicted.
-            self.fencing.watch(ring);
-        }
-        self.advance_pmxcfs(node, out);
-    }
-
-    /// The new events of pmxcfs get the quorum of the group that they show, so the count comes first.
-    fn observe_group(&mut self, node: &NodeFacts<'_>, out: &mut Outbox) {
-        if self.pmxcfs.has_group_changed(node.cpg) {
-            self.count_pmxcfs(node);
-        }
-        self.pmxcfs.observe(node.now, &mut out.outlets);
-    }
-
-    fn count_pmxcfs(&mut self, node: &NodeFacts<'_>) {
-        // During a sync, the votes are those of the new ring, and the groups those of the old one.
-        if node.barrier.admits_clients()
-            && let Some(votes) = node.vote_state()
-        {
-            self.pmxcfs.count(node.cpg, votes);
-        }
-    }
-
-    fn advance_pmxcfs(&mut self, node: &mut NodeFacts<'_>, out: &mut Outbox) {
-        if let Some(votequorum) = node.votequorum {
-            self.pmxcfs.follow_lease(node.now, votequorum.lease());
-            self.pmxcfs
-                .advance(node.now, node.is_regular, node.quorum, out);
-        }
+        fencing::readers_before_rejoin(node)
     }
 }
 
@@ -369,5 +248,11 @@ impl<'a> NodeFacts<'a> {
 
     fn vote_state(&self) -> Option<&'a VoteState> {
         self.votes()?.node().vote_state()
+    }
+
+    /// The connections of a process to the quorum service.
+    fn trackers_of(&self, pid: u32) -> impl Iterator<Item = ClientId> {
+        let is_own = move |client: &ClientId| self.admission.pid_of(*client) == Some(pid);
+        self.quorum.clients().filter(is_own)
     }
 }

@@ -24,21 +24,20 @@ use api::FencingMode;
 use bytes::Bytes;
 use ipc::message::ClientId;
 use protocol::{Instant, Member, NodeId, mutant};
-use votes::lease::{QuorumLease, RingWatch};
+use votes::lease::RingWatch;
 
-pub(super) use self::view_deadline::ViewProgress;
-use self::{evictions::Evictions, view_deadline::ViewDeadline};
+use self::{
+    evictions::Evictions,
+    view_deadline::{ViewDeadline, ViewProgress},
+};
+use super::{HostFact, NodeFacts, Step, ViewDecision};
 use crate::{
-    cfg::Cfg,
-    cpg::Cpg,
     node::{
         outbox::Outbox,
         outlet::{Hold, Outlets, Release},
-        rights::Admission,
         time_limits::earlier,
-        view::QuorumView,
     },
-    quorum::Quorum,
+    votequorum::{VoteExchange, VoteOutcome},
 };
 
 /// The process groups of sbd, and of Pacemaker's controllers and fencers. Each name includes its
@@ -105,14 +104,31 @@ impl Fencing {
         }
     }
 
-    pub(super) fn set_sbd_has_disk(&mut self) {
-        self.sbd_has_disk = true;
+    pub(super) fn follow(&mut self, step: Step<'_>, node: &NodeFacts<'_>, out: &mut Outbox) {
+        match step {
+            Step::Host(HostFact::SbdHasDisk) => self.sbd_has_disk = true,
+            Step::Host(HostFact::EndedUnderPacemaker) => self.handle_restart(node.now),
+            Step::Pause { length, timeout } => self.handle_pause(node.now, length, timeout),
+            Step::Quorum(view) => {
+                if !view.is_quorate && node.is_stalled {
+                    hold_quorum_loss(node, &mut out.outlets);
+                }
+                self.watch_clients(node);
+                self.evictions.handle_view(view, self.has_pacemaker());
+            }
+            Step::Watch(ring) => {
+                self.watch_clients(node);
+                self.end_waits(node, out);
+                self.watch_ring(ring, node);
+            }
+            _ => {}
+        }
     }
 
     /// Pacemaker's main process tracks shutdowns, which needs the right to manage. Its controller
     /// and the resources can outlive it. A controller alone proves nothing, because it is not
     /// privileged, and any user of the cluster can join its group.
-    pub(super) fn watch_clients(&mut self, cpg: &Cpg, cfg: &Cfg) {
+    fn watch_clients(&mut self, &NodeFacts { cpg, cfg, .. }: &NodeFacts<'_>) {
         let is_in = |group| cpg.nodes_in(group).any(|node| node == self.node);
         let has_pacemaker = cfg.trackers() > 0 || (self.has_pacemaker() && is_in(CONTROLLER_GROUP));
         let has_diskless_sbd = !self.sbd_has_disk && is_in(SBD_GROUP);
@@ -141,13 +157,8 @@ impl Fencing {
         self.mode == FencingMode::PacemakerWithDisklessSbd && self.evictions.has_had_quorum()
     }
 
-    /// Clients are told this view.
-    pub(super) fn handle_view(&mut self, view: &QuorumView) {
-        self.evictions.handle_view(view, self.has_pacemaker());
-    }
-
     /// Ends the fencer's delay and the [silence](Self::is_silent), if their time is up.
-    pub(super) fn end_waits(&mut self, now: Instant, cpg: &Cpg, out: &mut Outbox) {
+    fn end_waits(&mut self, &NodeFacts { now, cpg, .. }: &NodeFacts<'_>, out: &mut Outbox) {
         if self.fencer_waits_until.take_if(|at| *at <= now).is_some() {
             out.release(Release::Hold(Hold::Messages));
         }
@@ -165,7 +176,12 @@ impl Fencing {
 impl Fencing {
     /// This node's part of a sync, if it relies on diskless sbd. `quorate_side`: the members that
     /// have stayed with it, if they still have quorum.
-    pub(super) fn begin_sync(&mut self, quorate_side: Option<&[Member]>) -> Option<Bytes> {
+    pub(super) fn begin_sync(
+        &mut self,
+        node: &NodeFacts<'_>,
+        quorate_side: Option<&[Member]>,
+    ) -> Option<Bytes> {
+        self.watch_clients(node);
         self.evictions.begin_sync();
         if !self.relies_on_reset() {
             return None;
@@ -194,28 +210,39 @@ impl Fencing {
             .then_some(STRAGGLER_WAIT)
     }
 
-    /// Clients are about to get a view of these members, so none is overdue any more. If it lacks a
-    /// node of the last view with quorum, the fencer's delay starts.
-    pub(super) fn activate(
+    /// Clients are about to get a view of these members, so none is overdue any more.
+    pub(super) fn begin_view(
         &mut self,
-        now: Instant,
         members: &[Member],
-        cpg: &Cpg,
+        node: &NodeFacts<'_>,
         outlets: &mut Outlets,
-    ) {
+    ) -> ViewDecision {
+        self.watch_clients(node);
+        // This node is in a minority, and has found out late. The others may be waiting for its
+        // reset. The new view would be a sign of life for sbd.
+        let is_minority = node.votes().map(VoteExchange::outcome) == Some(VoteOutcome::TooFew);
+        let mut decision = ViewDecision::Announce;
+        if is_minority && self.must_not_reassure_sbd(node.now) {
+            decision = ViewDecision::Exit;
+        }
         self.pause = None;
         self.deadline = ViewDeadline::default();
+        if self.evictions.would_evict(members) {
+            self.delay_fencer(node, outlets);
+        }
+        decision
+    }
+
+    fn delay_fencer(&mut self, &NodeFacts { now, cpg, .. }: &NodeFacts<'_>, outlets: &mut Outlets) {
         if mutant!(FencerNotDelayed) {
             return;
         }
-        if self.evictions.would_evict(members) {
-            self.fencer_waits_until = Some(now + FENCER_DELAY);
-            // The fencer expects an answer from each peer that it knows of. If it still counted the
-            // lost one, it could wait 72 s for a peer that has started since, and was never asked.
-            // So the change of its group passes.
-            for fencer in cpg.listeners_of(FENCER_GROUP) {
-                outlets.hold(fencer, Hold::Messages);
-            }
+        self.fencer_waits_until = Some(now + FENCER_DELAY);
+        // The fencer expects an answer from each peer that it knows of. If it still counted the lost
+        // one, it could wait 72 s for a peer that has started since, and was never asked. So the
+        // change of its group passes.
+        for fencer in cpg.listeners_of(FENCER_GROUP) {
+            outlets.hold(fencer, Hold::Messages);
         }
     }
 }
@@ -223,7 +250,7 @@ impl Fencing {
 /// A crash, and the restart after it.
 impl Fencing {
     /// The last daemon has ended while Pacemaker was running, so resources may still run here.
-    pub(super) fn handle_restart(&mut self, now: Instant) {
+    fn handle_restart(&mut self, now: Instant) {
         if mutant!(RestartBeforeController) {
             return;
         }
@@ -251,7 +278,7 @@ impl Fencing {
 /// Views that come later here than on the nodes that have evicted this one.
 impl Fencing {
     /// The daemon runs again after a pause of this `length`. The others wait for `timeout`.
-    pub(super) fn handle_pause(&mut self, now: Instant, length: Duration, timeout: Duration) {
+    fn handle_pause(&mut self, now: Instant, length: Duration, timeout: Duration) {
         // The others count from the start of the pause. If this node has not seen a rotation since
         // an earlier pause, they may have been counting since that one.
         let eviction = self
@@ -263,22 +290,24 @@ impl Fencing {
         });
     }
 
-    /// A whole rotation of the ring that clients know shows that this node is still a member. One visit
-    /// does not, because that token may have waited in the socket.
-    pub(super) fn watch(&mut self, ring: RingWatch) {
-        // A ring that has ended proves nothing. A ring of one has no visits, and nobody to evict
-        // this node.
-        self.pause.take_if(|pause| {
-            ring.operational
-                && ring
-                    .visits
-                    .is_none_or(|visits| visits.previous >= pause.ended)
-        });
-    }
-
-    /// See [`ViewDeadline::follow`].
-    pub(super) fn follow_lease(&mut self, now: Instant, lease: &QuorumLease, view: ViewProgress) {
-        self.deadline.follow(now, lease, view);
+    fn watch_ring(&mut self, ring: RingWatch, node: &NodeFacts<'_>) {
+        if let Some(votequorum) = node.votequorum {
+            let view = if node.barrier.is_complete() {
+                ViewProgress::Announced
+            } else if votequorum.holds_view() {
+                ViewProgress::Held(ring)
+            } else {
+                ViewProgress::Syncing
+            };
+            self.deadline.follow(node.now, votequorum.lease(), view);
+        }
+        // A whole rotation of the ring that clients know shows that this node is still a member. One
+        // visit does not, because that token may have waited in the socket. A ring of one has no
+        // visits, and nobody to evict this node.
+        if node.barrier.is_complete() && ring.operational {
+            self.pause
+                .take_if(|pause| ring.visits.is_none_or(|it| it.previous >= pause.ended));
+        }
     }
 
     /// Whether sbd must get no sign of life: no answer, and no view without quorum.
@@ -297,21 +326,14 @@ impl Fencing {
 
 /// The controller does not hear of a lost quorum while the ring cannot deliver. It acts on that by a
 /// multicast, which would only wait now, and could be outdated and get healthy nodes reset later.
-pub(super) fn hold_quorum_loss(
-    cpg: &Cpg,
-    quorum: &Quorum,
-    admission: &Admission,
-    outlets: &mut Outlets,
-) {
+fn hold_quorum_loss(node: &NodeFacts<'_>, outlets: &mut Outlets) {
     if mutant!(ControllerHearsLeaseGap) {
         return;
     }
-    let controllers = cpg.listeners_of(CONTROLLER_GROUP).into_iter();
-    for pid in controllers.filter_map(|client| admission.pid_of(client)) {
-        for client in quorum.clients() {
-            if admission.pid_of(client) == Some(pid) {
-                outlets.hold(client, Hold::Quorum);
-            }
+    let controllers = node.cpg.listeners_of(CONTROLLER_GROUP).into_iter();
+    for pid in controllers.filter_map(|client| node.admission.pid_of(client)) {
+        for client in node.trackers_of(pid) {
+            outlets.hold(client, Hold::Quorum);
         }
     }
 }
@@ -322,15 +344,15 @@ pub(super) fn hold_quorum_loss(
 /// after the merge, it would erase them on those nodes, too. It sleeps for a second whenever its
 /// updates are pending, so it can read late. Pacemaker 3.0.2 does neither, so this can go with the
 /// support of earlier versions.
-pub(super) fn readers_before_rejoin(
-    cpg: &Cpg,
-    quorum: &Quorum,
-    admission: &Admission,
-) -> Vec<ClientId> {
+pub(super) fn readers_before_rejoin(node: &NodeFacts<'_>) -> Vec<ClientId> {
     if mutant!(RejoinBeforeRead) {
         return Vec::new();
     }
-    let mut readers = cpg.listeners_of(CONTROLLER_GROUP);
-    readers.extend(quorum.clients().filter(|client| admission.may_use(*client)));
+    let mut readers = node.cpg.listeners_of(CONTROLLER_GROUP);
+    readers.extend(
+        node.quorum
+            .clients()
+            .filter(|it| node.admission.may_use(*it)),
+    );
     readers
 }

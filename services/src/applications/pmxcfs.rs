@@ -39,22 +39,21 @@ use self::{
     leavers::Leavers,
     report::{HostReport, HostUpdate},
 };
+use super::{HostFact, NodeFacts, Step};
 use crate::{
     cpg::{Cpg, TYPE_SAFE},
     node::{
         codec,
         effect::DisconnectCause,
         outbox::{Action, OrderedMessage, Outbox, Topic},
-        outlet::{Outlets, Release},
-        rights::Admission,
+        outlet::Release,
         sync::Completion,
     },
-    quorum::Quorum,
     votequorum::{VoteExchange, VoteOutcome},
 };
 
 /// The process group in which the files are replicated. The name includes its terminating zero.
-pub(super) const GROUP: &[u8] = b"pve_dcdb_v1\0";
+const GROUP: &[u8] = b"pve_dcdb_v1\0";
 
 /// One node's part in these rules.
 #[derive(Debug)]
@@ -103,11 +102,35 @@ impl Pmxcfs {
         }
     }
 
-    /// Proxmox is installed here, so this node's vote counts only while its pmxcfs is in the group.
-    pub(super) fn set_installed(&mut self) {
-        self.hosts.insert(self.node.get());
-        // Its pmxcfs may have left with the last incarnation.
-        self.leavers.add_writer(self.node.get());
+    pub(super) fn follow(&mut self, step: Step<'_>, node: &mut NodeFacts<'_>, out: &mut Outbox) {
+        match step {
+            // This node's vote now counts only while its pmxcfs is in the group. That may have left
+            // with the last incarnation.
+            Step::Host(HostFact::ProxmoxInstalled) => {
+                self.hosts.insert(self.node.get());
+                self.leavers.add_writer(self.node.get());
+            }
+            Step::Connection => self.follow_connections(node, out),
+            Step::Join(client) => self.on_join(client, node, out),
+            Step::Delivery => {
+                self.observe(node, out);
+                if !self.feeds.is_empty() {
+                    self.advance(node, out);
+                }
+            }
+            Step::Message(sender, message) => {
+                self.handle_message(sender, message);
+                self.follow(Step::Votes, node, out);
+            }
+            Step::Votes => {
+                self.observe(node, out);
+                self.count(node);
+                self.advance(node, out);
+            }
+            Step::Probe => self.on_probe(node, out),
+            Step::Watch(_) => self.advance(node, out),
+            _ => {}
+        }
     }
 
     /// The members whose pmxcfs is not in the group, if only that keeps it from having quorum.
@@ -168,14 +191,21 @@ impl Pmxcfs {
     }
 
     /// Whether the group has changed since the last [`count`](Self::count).
-    pub(super) fn has_group_changed(&self, cpg: &Cpg) -> bool {
+    fn has_group_changed(&self, cpg: &Cpg) -> bool {
         let nodes = cpg.nodes_in(GROUP).map(NodeId::get);
         !nodes.eq(self.group.iter().copied())
     }
 
     /// Counts the votes of the group. All members do so at the same position in the total order.
-    pub(super) fn count(&mut self, cpg: &Cpg, votes: &VoteState) {
-        self.group = cpg.nodes_in(GROUP).map(NodeId::get).collect();
+    fn count(&mut self, node: &NodeFacts<'_>) {
+        // During a sync, the votes are those of the new ring, and the groups those of the old one.
+        if !node.barrier.admits_clients() {
+            return;
+        }
+        let Some(votes) = node.vote_state() else {
+            return;
+        };
+        self.group = node.cpg.nodes_in(GROUP).map(NodeId::get).collect();
         self.hosts.extend(&self.group);
         // No member has Proxmox.
         if self.hosts.is_empty() {
@@ -285,7 +315,7 @@ impl Pmxcfs {
     /// A lease that expires while the token is late is no loss of quorum for pmxcfs. It cannot
     /// write then anyway. And if the token returns, the members renew their leases one after the
     /// other: the first would acknowledge a write that the others have discarded.
-    pub(super) fn follow_lease(&mut self, now: Instant, lease: &QuorumLease) {
+    fn follow_lease(&mut self, now: Instant, lease: &QuorumLease) {
         if mutant!(PmxcfsHearsLeaseGap) {
             self.has_lease = lease.is_valid(now);
         }
@@ -302,22 +332,18 @@ impl Pmxcfs {
 
 /// The local pmxcfs.
 impl Pmxcfs {
-    pub(super) fn is_connected(&self) -> bool {
-        !self.feeds.is_empty()
-    }
-
-    /// A process has joined the group on this connection. That is how pmxcfs is recognised.
-    pub(super) fn handle_join(
-        &mut self,
-        client: ClientId,
-        admission: &Admission,
-        out: &mut Outbox,
-    ) {
-        if let Some(pid) = admission.pid_of(client)
-            && !self.is_member(client)
-            && let Some(earlier) = self.feeds.insert(pid, Feed::new(client, &mut out.outlets))
+    /// pmxcfs is recognised as the process that has joined the group.
+    fn on_join(&mut self, client: ClientId, node: &mut NodeFacts<'_>, out: &mut Outbox) {
+        let is_new = node.cpg.has_joined(client, GROUP) && !self.is_member(client);
+        if is_new
+            && node.votequorum.is_some()
+            && let Some(pid) = node.admission.pid_of(client)
         {
-            out.release(Release::Client(earlier.member()));
+            if let Some(earlier) = self.feeds.insert(pid, Feed::new(client, &mut out.outlets)) {
+                out.release(Release::Client(earlier.member()));
+            }
+            self.follow_connections(node, out);
+            self.advance(node, out);
         }
     }
 
@@ -327,16 +353,10 @@ impl Pmxcfs {
 
     /// A client has connected or disconnected. pmxcfs reopens each of its connections by itself, so
     /// it is forgotten only with the last one.
-    pub(super) fn follow_connections(
-        &mut self,
-        admission: &Admission,
-        quorum: &Quorum,
-        outlets: &mut Outlets,
-    ) {
+    fn follow_connections(&mut self, node: &NodeFacts<'_>, out: &mut Outbox) {
         self.feeds.retain(|&pid, feed| {
-            let is_own = |client: &ClientId| admission.pid_of(*client) == Some(pid);
-            feed.set_trackers(quorum.clients().filter(is_own).collect(), outlets);
-            admission.of_process(pid).next().is_some()
+            feed.set_trackers(node.trackers_of(pid).collect(), &mut out.outlets);
+            node.admission.of_process(pid).next().is_some()
         });
     }
 
@@ -355,7 +375,11 @@ impl Pmxcfs {
     }
 
     /// Notes the quorum with which the new events of the group were delivered.
-    pub(super) fn observe(&mut self, now: Instant, outlets: &mut Outlets) {
+    fn observe(&mut self, node: &NodeFacts<'_>, out: &mut Outbox) {
+        // They get the quorum of the group that they show.
+        if self.has_group_changed(node.cpg) {
+            self.count(node);
+        }
         let may_have_votes = self.may_have_votes();
         let is_denied = std::mem::take(&mut self.denies_last_writes);
         let mut keeps_quorum = false;
@@ -363,33 +387,31 @@ impl Pmxcfs {
             keeps_quorum = true;
         }
         for feed in self.feeds.values_mut() {
-            feed.observe(now, self.node, may_have_votes, outlets);
+            feed.observe(node.now, self.node, may_have_votes, &mut out.outlets);
             if is_denied {
-                feed.decide(keeps_quorum, outlets);
+                feed.decide(keeps_quorum, &mut out.outlets);
             }
         }
     }
 
-    /// Sends pmxcfs what it may read now. `is_regular`: the ring is synchronised, and not ending.
-    pub(super) fn advance(
-        &mut self,
-        now: Instant,
-        is_regular: bool,
-        quorum: &mut Quorum,
-        out: &mut Outbox,
-    ) {
+    /// Sends pmxcfs what it may read now.
+    fn advance(&mut self, node: &mut NodeFacts<'_>, out: &mut Outbox) {
+        let Some(votequorum) = node.votequorum else {
+            return;
+        };
+        self.follow_lease(node.now, votequorum.lease());
         let may_have_quorum = self.has_lease && self.may_have_votes();
-        let is_decided = is_regular && self.outcome != VoteOutcome::Undecided;
+        let is_decided = node.is_regular && self.outcome != VoteOutcome::Undecided;
         for feed in self.feeds.values_mut() {
             if is_decided {
                 feed.decide(may_have_quorum, &mut out.outlets);
             }
             // Until the ring and the votes are settled, pmxcfs can lose quorum, but not gain it.
             let is_quorate = may_have_quorum && (is_decided || feed.was_told_quorate());
-            feed.send(now, is_quorate, quorum, out);
+            feed.send(node.now, is_quorate, node.quorum, out);
         }
         let hangs = self.feeds.values().any(|it| it.hung_for() >= REPORT_AFTER);
-        let gives_up = self.leavers.poll_give_up(now, self.node.get());
+        let gives_up = self.leavers.poll_give_up(node.now, self.node.get());
         if self.set_hung(self.node, hangs) || gives_up {
             let update = codec::encode(Topic::Applications as u8, &HostUpdate { hangs, gives_up });
             out.send(OrderedMessage::own(
@@ -409,21 +431,21 @@ impl Pmxcfs {
         }
     }
 
-    /// See [`Feed::handle_probe`].
-    pub(super) fn handle_probe(&mut self, now: Instant, can_read: bool, outlets: &Outlets) {
+    fn on_probe(&mut self, node: &NodeFacts<'_>, out: &mut Outbox) {
         for feed in self.feeds.values_mut() {
-            feed.handle_probe(now, can_read, outlets);
+            feed.handle_probe(node.now, !node.is_stalled, &out.outlets);
+        }
+        // During a stall, a healthy pmxcfs may be repeating a refused send instead of reading.
+        if !node.is_stalled
+            && let Some(votes) = node.vote_state()
+        {
+            self.disconnect_hung(votes, node, out);
         }
     }
 
     /// Disconnects a pmxcfs that has blocked its group for too long. It loses the writes that it has
     /// not read, so the members that have read them must have quorum.
-    pub(super) fn disconnect_hung(
-        &self,
-        votes: &VoteState,
-        admission: &Admission,
-        out: &mut Outbox,
-    ) {
+    fn disconnect_hung(&self, votes: &VoteState, node: &NodeFacts<'_>, out: &mut Outbox) {
         if mutant!(HungPmxcfsStays) {
             return;
         }
@@ -436,7 +458,7 @@ impl Pmxcfs {
         };
         for (&pid, feed) in &self.feeds {
             if feed.hung_for() >= DISCONNECT_AFTER && is_dispensable() {
-                for client in admission.of_process(pid) {
+                for client in node.admission.of_process(pid) {
                     out.push(Action::Evict(client, DisconnectCause::BlocksGroup));
                 }
             }

@@ -15,7 +15,7 @@ const VIEW_LAG_MAX: Duration = Duration::from_millis(1_500);
 
 /// How far the view of the installed ring has come.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum ViewProgress {
+pub(super) enum ViewProgress {
     /// The members exchange their votes.
     Syncing,
     /// The votes are counted, and the view waits for a quorum device or for leases.
