@@ -243,12 +243,8 @@ impl Server {
     /// Sets the memory that the owner takes for events that it has not passed on yet. It counts like
     /// queued events, so a client can be disconnected here. Clients that are not listed have none.
     pub fn set_held_bytes(&mut self, held: impl Iterator<Item = (ClientId, usize)>) {
-        self.shared.queued_bytes.held.clear();
-        for (client, bytes) in held {
-            if self.slots.get(client).is_some() {
-                self.shared.queued_bytes.held.push((client, bytes));
-            }
-        }
+        let connected = held.filter(|(client, _)| self.slots.get(*client).is_some());
+        self.shared.queued_bytes.held = connected.collect();
         while let Err(cause) = self.shared.has_room_for(0)
             && let Some(hoarder) = self.hoarder()
         {
@@ -594,9 +590,8 @@ impl Server {
     /// Otherwise a user could spread a backlog over many connections, each smaller than another
     /// user's only connection.
     fn hoarder(&self) -> Option<ClientId> {
-        let backlog = |connection: &Connection| {
-            connection.queue_bytes() + self.shared.queued_bytes.held_for(connection.id)
-        };
+        let held = &self.shared.queued_bytes.held;
+        let backlog = |it: &Connection| it.queue_bytes() + held.get(&it.id).unwrap_or(&0);
         let mut users = BTreeMap::<u32, usize>::new();
         for connection in self.slots.values() {
             *users.entry(connection.peer.credentials.uid).or_default() += backlog(connection);
@@ -688,7 +683,7 @@ impl Server {
         self.shared
             .queued_bytes
             .remove(connection.watcher(), connection.queue_bytes());
-        self.shared.queued_bytes.held.retain(|it| it.0 != client);
+        self.shared.queued_bytes.held.remove(&client);
         // The acceptor closes these sockets later. A socket leaves the epoll set by itself only
         // when it is closed.
         let _ = epoll::delete(&self.epoll, &connection.peer.socket);

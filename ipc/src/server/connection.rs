@@ -12,7 +12,7 @@ use rustix::{
 
 use super::{
     GoneCause, Input, Limits,
-    pace::{Backlog, Pace},
+    pace::Pace,
     peer::LocalPeer,
     pending::Admitted,
     quota::QuotaOwner,
@@ -179,19 +179,14 @@ pub(super) struct QueuedBytes {
     /// Of all clients.
     all: usize,
     /// Those that the [owner holds](super::Server::set_held_bytes), besides `all`.
-    pub(super) held: Vec<(ClientId, usize)>,
+    pub(super) held: BTreeMap<ClientId, usize>,
     /// Of each [watcher](Connection::watcher) that has any.
     watchers: BTreeMap<QuotaOwner, usize>,
 }
 
 impl QueuedBytes {
     pub(super) fn total(&self) -> usize {
-        self.all + self.held.iter().map(|(_, bytes)| bytes).sum::<usize>()
-    }
-
-    pub(super) fn held_for(&self, client: ClientId) -> usize {
-        let held = self.held.iter().find(|(holder, _)| *holder == client);
-        held.map_or(0, |(_, bytes)| *bytes)
+        self.all + self.held.values().sum::<usize>()
     }
 
     pub(super) fn remove(&mut self, watcher: Option<QuotaOwner>, bytes: usize) {
@@ -611,12 +606,12 @@ impl Connection {
         }
         self.retry = (!self.queue.is_empty()).then_some(Retry { at, after });
         let was_slowed = self.is_slowed();
-        let backlog = Backlog {
-            own: self.queue_bytes,
-            all: shared.queued_bytes.total(),
-            limit: shared.limits.unread_bytes_max,
-        };
-        self.pace.assess(now, backlog);
+        self.pace.assess(
+            now,
+            self.queue_bytes,
+            shared.queued_bytes.total(),
+            shared.limits.unread_bytes_max,
+        );
         if self.is_slowed() != was_slowed {
             self.show_flow_control();
         }

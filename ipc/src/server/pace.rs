@@ -24,16 +24,6 @@ pub(super) struct Pace {
     is_slowed: bool,
 }
 
-/// How full the queues are, in bytes.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Backlog {
-    /// The queue of this client.
-    pub(super) own: usize,
-    /// Those of all clients, and their limit.
-    pub(super) all: usize,
-    pub(super) limit: usize,
-}
-
 impl Pace {
     pub(super) fn is_slowed(&self) -> bool {
         self.is_slowed
@@ -47,21 +37,21 @@ impl Pace {
         self.read_at = Some(now);
     }
 
-    /// Decides again.
-    pub(super) fn assess(&mut self, now: Instant, backlog: Backlog) {
+    /// Decides again, from the bytes in the queue of this client and in `all`, and their `limit`.
+    pub(super) fn assess(&mut self, now: Instant, own: usize, all: usize, limit: usize) {
         let is_reading = self.read_at.is_some_and(|at| now < at + READ_WAIT);
-        if backlog.own == 0 {
+        if own == 0 {
             *self = Self::default();
         } else if is_reading {
             // Each of many clients gets less, so that all of them together stay below the limit.
-            let share = backlog.limit.saturating_sub(backlog.all) / BEHIND_SHARE;
-            self.is_slowed |= backlog.own > share.max(self.tolerated_bytes)
-                && self.sent_bytes > backlog.limit / SENT_SHARE;
+            let share = limit.saturating_sub(all) / BEHIND_SHARE;
+            self.is_slowed |=
+                own > share.max(self.tolerated_bytes) && self.sent_bytes > limit / SENT_SHARE;
         } else if self.is_slowed {
             // It may be sending from a callback, between two reads. Without the doubling, each of
             // its messages would wait for `READ_WAIT`.
             self.is_slowed = false;
-            self.tolerated_bytes = 2 * backlog.own;
+            self.tolerated_bytes = 2 * own;
         }
     }
 }
@@ -82,12 +72,7 @@ mod tests {
 
     /// A client that is alone with this backlog.
     fn is_slowed_at(pace: &mut Pace, now: Instant, mib: usize) -> bool {
-        let backlog = Backlog {
-            own: mib * MIB,
-            all: mib * MIB,
-            limit: 256 * MIB,
-        };
-        pace.assess(now, backlog);
+        pace.assess(now, mib * MIB, mib * MIB, 256 * MIB);
         pace.is_slowed()
     }
 
@@ -110,12 +95,7 @@ mod tests {
     fn many_flooding_readers_are_slowed_down_sooner() {
         let now = Instant::now();
         let mut pace = flooding_reader(now);
-        let backlog = Backlog {
-            own: 5 * MIB,
-            all: 36 * 5 * MIB,
-            limit: 256 * MIB,
-        };
-        pace.assess(now, backlog);
+        pace.assess(now, 5 * MIB, 36 * 5 * MIB, 256 * MIB);
         assert!(pace.is_slowed());
     }
 

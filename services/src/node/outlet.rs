@@ -290,12 +290,12 @@ impl Outlets {
 
 impl Outlet {
     /// The number of events that were sent. That is also the number of the first held one.
-    pub(crate) fn sent(&self) -> u64 {
+    pub(crate) fn sent_count(&self) -> u64 {
         self.sent
     }
 
     /// The number of events that the client has read, as far as the probes have shown.
-    pub(crate) fn read(&self) -> u64 {
+    pub(crate) fn consumed_count(&self) -> u64 {
         self.read
     }
 

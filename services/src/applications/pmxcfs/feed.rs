@@ -57,7 +57,7 @@ impl Feed {
     /// Its first event is "not quorate", which replaces what pmxcfs was told as an ordinary client.
     pub(super) fn new(member: ClientId, outlets: &mut Outlets) -> Self {
         outlets.hold(member, Hold::All);
-        let sent = outlets.get(member).map_or(0, Outlet::sent);
+        let sent = outlets.get(member).map_or(0, Outlet::sent_count);
         Self {
             member,
             trackers: Vec::new(),
@@ -201,7 +201,7 @@ impl Feed {
     fn next_quorum(&self, outlets: &Outlets) -> Option<bool> {
         let outlet = outlets.get(self.member)?;
         let first = outlet.first_held()?;
-        (outlet.sent() < self.decided).then_some(!first.lacks_quorum)
+        (outlet.sent_count() < self.decided).then_some(!first.lacks_quorum)
     }
 
     /// The outlets know how far pmxcfs has read. `can_read` is false while the ring does not
@@ -225,13 +225,13 @@ impl Feed {
             progress_from = exchange.read;
         }
         // It is not hung if it waits for other members, or works through a large transfer.
-        if has_read_all || outlet.read() > progress_from {
+        if has_read_all || outlet.consumed_count() > progress_from {
             exchange.blocked_for = Duration::ZERO;
         } else if can_read {
             exchange.blocked_for += time_between_probes(exchange.checked_at, now);
         }
         exchange.checked_at = now;
-        exchange.read = outlet.read();
+        exchange.read = outlet.consumed_count();
     }
 }
 
