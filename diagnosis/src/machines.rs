@@ -226,13 +226,14 @@ fn pauses<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
 /// The exits of daemons that other nodes have recorded, the most telling evidence first.
 fn witnessed_exits<'a>(timeline: &Timeline<'a>, losses: &[Loss<'a>]) -> Vec<Symptom<'a>> {
     let mut exits = Vec::new();
-    for row in timeline.rows() {
-        if let NodeEvent::Ring { left, .. } = &row.what {
-            let stop = |&node| match refusal_before(timeline, row, node) {
+    let mut absences = timeline.spans(Kind::Ring);
+    absences.sort_by_key(|span| span.row.at);
+    for (row, node) in absences.iter().map(|span| (span.row, span.about)) {
+        if matches!(&row.what, NodeEvent::Ring { left, .. } if left.contains(&node)) {
+            exits.push(match refusal_before(timeline, row, node) {
                 Some(refusal) => Symptom::at(Cause::Exited, refusal).on_path(node, node),
                 None => Symptom::at(Cause::Stopped, row).on_path(node, node),
-            };
-            exits.extend(left.iter().map(stop));
+            });
         }
     }
     let mut add = |evidence, cause| {

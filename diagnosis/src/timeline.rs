@@ -253,10 +253,10 @@ impl<'a> Timeline<'a> {
             spans.append(&mut open);
         }
         // A node that is lost after its removal is not missed. Nor is one whose daemon ends just
-        // before it, because tools such as `pvecm delnode` kill that.
+        // before it, because `node remove` stops that, and `pvecm delnode` kills it.
         if matches!(kind, EventKind::Ring | EventKind::PeerDown) {
             spans.retain(|span| {
-                !((span.end.is_open() || self.follows_a_kill(span))
+                !((span.end.is_open() || self.ends_after_an_exit(span))
                     && self.has_left_for_good(span.row, span.about))
             });
         }
@@ -264,17 +264,20 @@ impl<'a> Timeline<'a> {
     }
 
     /// Whether the daemon that a span is about has ended shortly before the span did.
-    fn follows_a_kill(&self, span: &Span<'_>) -> bool {
+    fn ends_after_an_exit(&self, span: &Span<'_>) -> bool {
         let End::At(end) = span.end else {
             return false;
         };
-        self.rows_of(span.row.node, EventKind::PeerDown).any(|row| {
-            matches!(
-                row.peer_loss(),
-                Some(PeerLoss::Crashed | PeerLoss::Unreachable)
-            ) && row.is(EventKind::PeerDown, span.about)
-                && (end - self.settling()..=end).contains(&row.at)
-        })
+        let is_exit = |row: &Row<'_>| match &row.what {
+            NodeEvent::Ring { left, .. } => left.contains(&span.about),
+            NodeEvent::PeerDown { peer, cause, .. } => {
+                *peer == span.about && matches!(cause, PeerLoss::Crashed | PeerLoss::Unreachable)
+            }
+            _ => false,
+        };
+        let recent = end - self.settling()..=end;
+        let mut rows = self.log(span.row.node).iter();
+        rows.any(|row| recent.contains(&row.at) && is_exit(row))
     }
 
     /// All events in one order.

@@ -458,6 +458,10 @@ fn running_nodes_are_removed_down_to_one_that_has_quorum() {
     }
     wait_members(&cluster, &[1]);
     succeed(&cluster, 1, &["config", "set", "totem.token", "1500"]);
+    let (_, said) = ctl(&cluster, 1, &["history", "--json"]);
+    let history: serde_json::Value = serde_json::from_str(&said).expect("JSON");
+    let mut incidents = history["incidents"].as_array().expect("a list").iter();
+    assert!(!incidents.any(|it| it["cause"] == "stopped"), "{said}");
 }
 
 pub(crate) fn a_removal_says_why_it_cannot_rotate_the_key() {
