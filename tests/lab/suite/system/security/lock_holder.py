@@ -4,7 +4,7 @@ A system call keeps its lock while it waits for its memory. Here userfaultfd nev
 root; an unprivileged user gets the same from FUSE.
 """
 
-import ctypes, fcntl, mmap, os, platform, socket, struct, sys, threading
+import contextlib, ctypes, fcntl, mmap, os, platform, socket, struct, sys, threading
 
 libc = ctypes.CDLL(None)
 USER = 4711
@@ -37,14 +37,25 @@ def hold(call, descriptor):
 
 
 def queue_up(call, *arguments):
-    """Returns when `call` waits for a lock."""
-    go = threading.Event()
-    thread = threading.Thread(target=lambda: go.wait() and call(*arguments))
+    """Returns True when `call` waits for a lock, or False when it has returned."""
+    go, done = threading.Event(), threading.Event()
+
+    def run():
+        go.wait()
+        with contextlib.suppress(OSError):
+            call(*arguments)
+        done.set()
+        threading.Event().wait()
+
+    thread = threading.Thread(target=run)
     thread.start()
     stat = os.open(f"/proc/self/task/{thread.native_id}/stat", os.O_RDONLY)
     go.set()
     while b") D " not in os.pread(stat, 100, 0):
+        if done.is_set():
+            return False
         os.sched_yield()
+    return True
 
 
 def greet():
@@ -68,7 +79,7 @@ def attach(paths):
 
 what = sys.argv[1]
 if what != "name":
-    faults, page = missing_memory()
+    (faults, page), spare = missing_memory(), missing_memory()
 os.setgid(USER)
 os.setuid(USER)
 
@@ -78,10 +89,18 @@ if what == "file":
     hold(libc.write, os.open(paths[0] + "-data", os.O_RDWR))
     attach(paths)
 elif what == "directory":
-    # A rename takes the locks of both directories before it checks permissions, that of its target first.
+    # A rename takes the locks of both directories before it checks permissions. Kernels differ in which one comes first.
     os.mkdir("/dev/shm/held")
     hold(libc.getdents64, os.open("/dev/shm/held", os.O_RDONLY))
     queue_up(os.rename, "/dev/shm/held/from", "/dev/shm/corosync-0/to")
+    if not queue_up(os.stat, "/dev/shm/corosync-0/probe"):
+        os.close(faults)
+        # This waits until the first rename has ended.
+        with contextlib.suppress(OSError):
+            os.rename("/dev/shm/held/from", "/dev/shm/to")
+        faults, page = spare
+        hold(libc.getdents64, os.open("/dev/shm/held", os.O_RDONLY))
+        queue_up(os.rename, "/dev/shm/corosync-0/from", "/dev/shm/held/to")
     stream = greet()
 elif what == "proc":
     # The client is a new process, whose entry nobody has looked up yet. It has itself disconnected for a fault.
