@@ -1,51 +1,12 @@
-//! The AES-256-GCM suite. The cipher is that of the crate `aes-gcm`, which uses the CPU's AES
-//! instructions if it finds them at run time.
+//! The AES-256-GCM suite. The cipher is that of the crate `aes-gcm`.
 
 #[cfg(test)]
 mod tests;
 
-use aes_gcm::{
-    KeyInit,
-    aead::{AeadInOut, array::Array},
-};
+use gcm::Aes256Gcm;
 use zeroize::Zeroizing;
 
 use super::{Salt, TAG_BYTES};
-
-/// One key, expanded. It is wiped from memory when it is dropped.
-pub(super) struct Aes256Gcm(aes_gcm::Aes256Gcm);
-
-impl Aes256Gcm {
-    pub(super) fn new(key: &[u8; 32]) -> Self {
-        Self(aes_gcm::Aes256Gcm::new(key.into()))
-    }
-
-    /// Encrypts `text` in place and returns the tag, which also covers `associated`.
-    pub(super) fn seal(
-        &self,
-        nonce: [u8; 12],
-        associated: &[u8],
-        text: &mut [u8],
-    ) -> [u8; TAG_BYTES] {
-        self.0
-            .encrypt_inout_detached(&Array(nonce), associated, text.into())
-            .expect("a datagram is far below GCM's 64 GiB")
-            .into()
-    }
-
-    /// Decrypts `text` in place. Returns `false` if the tag is wrong; `text` is then useless.
-    pub(super) fn open(
-        &self,
-        nonce: [u8; 12],
-        associated: &[u8],
-        text: &mut [u8],
-        tag: &[u8; TAG_BYTES],
-    ) -> bool {
-        self.0
-            .decrypt_inout_detached(&Array(nonce), associated, text.into(), &Array(*tag))
-            .is_ok()
-    }
-}
 
 /// One key with its initialisation vector. The nonce is the vector XOR the lower half of the packet
 /// number and the salt.

@@ -14,6 +14,7 @@
 //! Keys are wiped from memory when they are dropped. They live on the heap, so that moving them
 //! leaves no copies.
 
+use gcm::Aes256Gcm;
 use hkdf::Hkdf;
 use hmac::{Hmac, KeyInit, Mac};
 use serde::{Deserialize, Serialize};
@@ -21,9 +22,7 @@ use sha2::Sha256;
 use zeroize::Zeroizing;
 
 use super::{
-    ClusterKey, Header, KeyId, Protection, Suite, TAG_BYTES,
-    aes_gcm::{Aes256Gcm, AesGcmCipher},
-    noise::Key,
+    ClusterKey, Header, KeyId, Protection, Suite, TAG_BYTES, aes_gcm::AesGcmCipher, noise::Key,
 };
 
 /// One cipher key serves 2^26 packet numbers.

@@ -1,7 +1,7 @@
 //! Real daemons in network namespaces, with Debian's programs and libraries.
 //!
 //! ```text
-//! cargo test --workspace --test lab [-- NAME [--nocapture]]
+//! cargo test --profile gate --workspace --test lab [-- NAME [--nocapture]]
 //! ```
 
 use std::process::ExitCode;

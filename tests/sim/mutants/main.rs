@@ -6,7 +6,7 @@
 //! fails proves nothing. At the end, a table shows which property detected which breach.
 //!
 //! ```text
-//! cargo test --workspace --features sim/mutants --test mutants [-- NAME ...]
+//! cargo test --profile gate --workspace --features sim/mutants --test mutants [-- NAME ...]
 //! ```
 
 mod probe;

@@ -88,7 +88,8 @@ impl Seed {
             .unwrap_or(own);
         let (target, test) = path.split_once("::").unwrap_or((path, ""));
         let test = test.trim_end_matches("::{{closure}}");
-        let repeat = format!("SEED={value} cargo test --workspace --test {target} {test}");
+        let repeat =
+            format!("SEED={value} cargo test --profile gate --workspace --test {target} {test}");
         Self { value, repeat }
     }
 }

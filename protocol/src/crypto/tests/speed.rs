@@ -15,12 +15,13 @@ use std::{
     time::{Duration, Instant},
 };
 
+use gcm::Aes256Gcm;
 use zeroize::Zeroizing;
 
 use crate::{
     crypto::{
         Class, ClusterKey, ClusterSecret, OVERHEAD_BYTES, Opener, Protection, Salt, SealBuffer,
-        Sealed, Sealer, TAG_BYTES, aes_gcm::Aes256Gcm,
+        Sealed, Sealer, TAG_BYTES,
     },
     identity::{BootId, Member, NodeId},
 };

@@ -367,7 +367,7 @@ fn random() {
     let (from, count): (u64, u64) = (number("FROM", 0), number("SEEDS", 40));
     let fails = |value: &u64| {
         let repeat = format!(
-            "FROM={value} SEEDS=1 cargo test --workspace --test simulator -- arbiter::random"
+            "FROM={value} SEEDS=1 cargo test --profile gate --workspace --test simulator -- arbiter::random"
         );
         panic::catch_unwind(|| {
             arbitration::run(Seed {

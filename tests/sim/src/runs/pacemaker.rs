@@ -229,7 +229,7 @@ impl fmt::Display for Round {
         let faults: Vec<String> = self.faults.iter().map(ToString::to_string).collect();
         write!(
             f,
-            "FROM={} SEEDS=1 FAULTS='{}' cargo test --workspace --test simulator -- pacemaker::random",
+            "FROM={} SEEDS=1 FAULTS='{}' cargo test --profile gate --workspace --test simulator -- pacemaker::random",
             self.seed,
             faults.join(" ")
         )

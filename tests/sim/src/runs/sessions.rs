@@ -235,8 +235,9 @@ impl Run {
     /// The same. Without `shipped` timeouts, it has short ones.
     fn with_timing(seed: u64, shape: Shape, nodes: usize, shipped: Option<Timing>) -> Self {
         let timing = shipped.unwrap_or_default();
-        let repeat =
-            format!("FROM={seed} SEEDS=1 cargo test --workspace --test simulator sessions::random");
+        let repeat = format!(
+            "FROM={seed} SEEDS=1 cargo test --profile gate --workspace --test simulator sessions::random"
+        );
         let options = Options {
             quorum: Some(votes::Options {
                 two_node: shape == Shape::TwoNode,

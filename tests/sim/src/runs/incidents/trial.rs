@@ -108,7 +108,7 @@ impl Trial {
             ..Options::default()
         };
         let repeat = format!(
-            "FROM={seed} SEEDS=1 cargo test --workspace --test simulator diagnosis::random"
+            "FROM={seed} SEEDS=1 cargo test --profile gate --workspace --test simulator diagnosis::random"
         );
         let names: Vec<String> = (1..=plan.nodes).map(|node| format!("n{node}")).collect();
         let mut world = World::with_options(
