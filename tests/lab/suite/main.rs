@@ -41,7 +41,6 @@ fn main() -> ExitCode {
 const SMOKE: &[&str] = &[
     "interop::debian::libcpg",
     "interop::debian::our_cpgtool",
-    "interop::pacemaker::a_resource_fails_over",
     "system::membership::arbiter::either_node_outlives_a_killed",
     "system::operations::changes::a_forced_removal_gives_the_last_of_three",
     "system::operations::changes::a_node_that_could_win_with_the_device",
