@@ -37,7 +37,7 @@ enum Benchmark {
     Matrix(matrix::Matrix),
     /// Measure start, join and failover against the size of the cluster.
     Scale(scale::Scale),
-    /// Draw the results of `tests/run sweep`.
+    /// Draw the results of `tests/run pacemaker --only sweep`.
     SweepChart(sweep_chart::SweepChart),
 }
 

@@ -8,7 +8,6 @@ use std::{
     time::Duration,
 };
 
-use lab::production::{TransientFault, TransientKind};
 use plotters::{
     coord::Shift,
     prelude::*,
@@ -17,14 +16,14 @@ use plotters::{
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct SweepChart {
-    /// The file sweep.tsv.
+    /// The file sweep.log.
     results: PathBuf,
     /// The SVG file to write.
     chart: PathBuf,
 }
 
 /// For each kind and length of fault on one set-up, the index of its highest cost in [`COSTS`].
-type Panel = BTreeMap<(&'static str, Duration), usize>;
+type Panel<'a> = BTreeMap<(&'a str, Duration), usize>;
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 type Drawn = Result<(), Box<dyn Error>>;
 
@@ -43,11 +42,10 @@ fn draw(area: &Area<'_>, results: &str) -> Drawn {
     }
     let areas = rest.split_evenly((FENCINGS.len(), 3));
     for ((fencing, name), row) in FENCINGS.into_iter().zip(areas.chunks(3)) {
-        let ours = format!("this daemon, {fencing}, ThreeNodes");
         let columns = [
-            (format!("{ours}, as in the guide"), "new cluster"),
-            (ours, "migrated cluster"),
-            (format!("corosync, {fencing}, ThreeNodes"), "corosync"),
+            (format!("{fencing} three"), "new cluster"),
+            (format!("migrated {fencing} three"), "migrated cluster"),
+            (format!("corosync migrated {fencing} three"), "corosync"),
         ];
         for ((setup, title), area) in columns.iter().zip(row) {
             draw_panel(area, &format!("{name}: {title}"), &panel(results, setup))?;
@@ -56,34 +54,34 @@ fn draw(area: &Area<'_>, results: &str) -> Drawn {
     Ok(area.present()?)
 }
 
-fn panel(results: &str, setup: &str) -> Panel {
+fn panel<'a>(results: &'a str, setup: &str) -> Panel<'a> {
     let mut panel = Panel::new();
     for line in results.lines() {
-        if let [of, fault, cost] = Vec::from_iter(line.split('\t'))[..]
+        if let [of, kind, seconds, cost] = Vec::from_iter(line.split('\t'))[..]
             && of == setup
         {
-            let fault: TransientFault = fault.parse().expect("a fault");
+            let length = Duration::from_secs_f64(seconds.parse().expect("a number"));
             let cost = COSTS.iter().position(|known| known.name == cost);
-            let highest = panel.entry((fault.kind.name(), fault.length)).or_default();
+            let highest = panel.entry((kind, length)).or_default();
             *highest = cost.expect("a cost").max(*highest);
         }
     }
     panel
 }
 
-fn draw_panel(area: &Area<'_>, title: &str, panel: &Panel) -> Drawn {
+fn draw_panel(area: &Area<'_>, title: &str, panel: &Panel<'_>) -> Drawn {
     area.draw_text(title, &font(18, HPos::Left), (60, 16))?;
     area.draw_text("seconds", &font(13, HPos::Right), (56, 188))?;
-    let rows = || TransientKind::ALL.into_iter().zip((34..).step_by(24));
+    let rows = || KINDS.into_iter().zip((34..).step_by(24));
     for (kind, y) in rows() {
-        area.draw_text(kind.name(), &font(15, HPos::Right), (54, y + 11))?;
+        area.draw_text(kind, &font(15, HPos::Right), (54, y + 11))?;
     }
     let lengths: BTreeSet<Duration> = panel.keys().map(|(_, length)| *length).collect();
     for (length, x) in lengths.into_iter().zip((60..).step_by(26)) {
         let seconds = length.as_secs_f64().to_string();
         area.draw_text(&seconds, &font(13, HPos::Center), (x + 12, 188))?;
         for (kind, y) in rows() {
-            if let Some(&cost) = panel.get(&(kind.name(), length)) {
+            if let Some(&cost) = panel.get(&(kind, length)) {
                 draw_cell(area, (x, y), cost)?;
             }
         }
@@ -159,9 +157,11 @@ const COSTS: [CostStyle; 7] = [
     },
 ];
 
+const KINDS: [&str; 6] = ["stall", "freeze", "cut", "switch", "flap", "crash"];
+
 /// The names in the results, and in the chart.
 const FENCINGS: [(&str, &str); 3] = [
-    ("DisklessSbd", "Diskless sbd"),
-    ("SbdWithDisk", "sbd with a disk"),
-    ("Power", "Power fencing"),
+    ("sbd", "Diskless sbd"),
+    ("sbd-disk", "sbd with a disk"),
+    ("power", "Power fencing"),
 ];

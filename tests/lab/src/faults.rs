@@ -1,4 +1,4 @@
-//! Random faults that end by themselves, for any application on [test machines](crate::containers).
+//! The faults of [test machines](crate::containers), for any application.
 //!
 //! A [`Round`] is drawn from a seed or parsed from text, and an [`Injection`] carries it out. This
 //! module judges nothing: each application's test bed does that.
@@ -10,7 +10,7 @@ use std::{fmt, str::FromStr, time::Duration};
 use fastrand::Rng;
 
 pub use self::injection::{FaultSpan, FaultTarget, Injection};
-use crate::{NodeNumber, containers::Containers};
+use crate::{LinkNumber, NodeNumber, containers::Containers};
 
 /// Nodes that resume within this time after a common pause must wait for each other.
 pub const STAGGER: Duration = Duration::from_secs(3);
@@ -41,8 +41,10 @@ pub enum FaultKind {
     Mute,
     /// What is sent to the node is dropped.
     Deaf,
-    /// A quarter of the node's packets are dropped, in both directions.
-    Loss,
+    /// This percentage of the node's packets is dropped, in both directions.
+    Loss(u8),
+    /// This link forwards nothing for any node. It is never drawn, because it needs a second one.
+    Link(LinkNumber),
     /// Half of the nodes, rounded down and counted from this one, are cut off from the others. All
     /// still reach an arbiter or corosync-qnetd.
     Split,
@@ -54,6 +56,15 @@ pub enum FaultKind {
     Crash,
     /// The daemon's unit is stopped.
     Restart,
+    /// The daemon gets `SIGKILL`, and other units may start it again. At the end, a script restarts
+    /// it. This and the next three are never drawn.
+    Kill,
+    /// The daemon gets `SIGTERM` behind systemd's back. It leaves the ring, and exits with status 0.
+    Terminate,
+    /// The daemon's unit is stopped, and other units may start it again.
+    Stop,
+    /// The daemon's file has an error that keeps it from starting. A reboot ends that, too.
+    BadFile,
     /// The application gets `SIGSTOP`.
     ApplicationStall,
     /// The application gets `SIGKILL`, and stays down.
@@ -67,7 +78,7 @@ pub enum FaultKind {
     /// Writes to the machine's state disk block.
     HungDisk,
     /// No process of the machine runs, but its clocks do. Meanwhile, it can get no fault of a
-    /// program. Only [`Round::draw_common_pause`] draws this.
+    /// program, so [`Round::draw`] leaves it out.
     Freeze,
     /// This child of Pacemaker gets `SIGKILL`, and is respawned only at the fault's end.
     ChildCrash(&'static str),
@@ -135,6 +146,29 @@ impl Round {
         };
         Self((1..=nodes).map(freeze).collect())
     }
+
+    /// One fault, which begins at once.
+    #[must_use]
+    pub fn single(kind: FaultKind, node: NodeNumber, length: Duration) -> Self {
+        Self(vec![TimedFault {
+            kind,
+            node,
+            length,
+            start: Duration::ZERO,
+        }])
+    }
+
+    /// A node's switch port goes `down` and `up` again, `count` times.
+    #[must_use]
+    pub fn flapping(node: NodeNumber, count: u32, down: Duration, up: Duration) -> Self {
+        let cut = |index| TimedFault {
+            kind: FaultKind::Cut,
+            node,
+            length: down,
+            start: (down + up) * index,
+        };
+        Self((0..count).map(cut).collect())
+    }
 }
 
 impl TimedFault {
@@ -142,7 +176,7 @@ impl TimedFault {
     #[must_use]
     pub fn victims(self, nodes: NodeNumber) -> Vec<NodeNumber> {
         match self.kind {
-            FaultKind::Solo => Vec::new(),
+            FaultKind::Solo | FaultKind::Link(_) => Vec::new(),
             FaultKind::DeadSwitch | FaultKind::DcCrash => (1..=nodes).collect(),
             // Either half may lose.
             FaultKind::Split if nodes.is_multiple_of(2) => (1..=nodes).collect(),
@@ -171,7 +205,10 @@ impl TimedFault {
         let [name, node, length, start] = text.split(':').collect::<Vec<_>>()[..] else {
             return None;
         };
-        let (kind, _) = named_kinds().find(|(_, known)| *known == name)?;
+        let kind = match named_kinds().find(|(_, known)| *known == name) {
+            Some((kind, _)) => kind,
+            None => FaultKind::Loss(name.strip_prefix("loss")?.parse().ok()?),
+        };
         let seconds = |word: &str| Duration::try_from_secs_f64(word.parse().ok()?).ok();
         Some(Self {
             kind,
@@ -211,13 +248,21 @@ fn in_tenths(time: Duration) -> Duration {
     time - Duration::from_nanos(u64::from(time.subsec_nanos() % 100_000_000))
 }
 
+impl fmt::Display for FaultKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (named_kinds().find(|(kind, _)| kind == self), self) {
+            (Some((_, name)), _) => f.write_str(name),
+            (None, Self::Loss(percent)) => write!(f, "loss{percent}"),
+            (None, _) => unreachable!("{self:?} has no name"),
+        }
+    }
+}
+
 impl fmt::Display for TimedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let found = named_kinds().find(|(kind, _)| *kind == self.kind);
-        let (_, name) = found.expect("each kind has a name");
-        let length = self.length.as_secs_f32();
-        let start = self.start.as_secs_f32();
-        write!(f, "{name}:{}:{length}:{start}", self.node)
+        let length = self.length.as_millis() as f64 / 1000.0;
+        let start = self.start.as_millis() as f64 / 1000.0;
+        write!(f, "{}:{}:{length}:{start}", self.kind, self.node)
     }
 }
 
@@ -245,7 +290,7 @@ const KINDS: [(FaultKind, &str); 15] = [
     (FaultKind::Cut, "cut"),
     (FaultKind::Mute, "mute"),
     (FaultKind::Deaf, "deaf"),
-    (FaultKind::Loss, "loss"),
+    (FaultKind::Loss(25), "loss"),
     (FaultKind::Split, "split"),
     (FaultKind::DeadSwitch, "switch"),
     (FaultKind::Stall, "stall"),
@@ -267,8 +312,14 @@ const PACEMAKER_KINDS: [(FaultKind, &str); 7] = [
     (FaultKind::ChildCrash("pacemaker-schedulerd"), "schedulerd"),
     (FaultKind::DcCrash, "dc"),
 ];
-/// Further names in the text form.
-const NOT_DRAWN: [(FaultKind, &str); 3] = [
+/// Further names in the text form. Another rate of loss is written as `loss10`.
+const NOT_DRAWN: [(FaultKind, &str); 9] = [
+    (FaultKind::Link(0), "link0"),
+    (FaultKind::Link(1), "link1"),
+    (FaultKind::Kill, "kill"),
+    (FaultKind::Terminate, "term"),
+    (FaultKind::Stop, "stop"),
+    (FaultKind::BadFile, "bad-file"),
     (FaultKind::Freeze, "freeze"),
     (FaultKind::Solo, "solo"),
     (FaultKind::ApplicationCrash, "nofs"),

@@ -22,7 +22,6 @@ pub mod production;
 pub mod proxmox;
 pub mod runner;
 pub mod sandbox;
-pub mod soak;
 mod stack;
 
 use std::{

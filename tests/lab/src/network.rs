@@ -389,16 +389,18 @@ impl Network {
             .enter(|| ip(&format!("link set n{number} mtu {bytes}\n")));
     }
 
-    /// Replaces all one-way cuts, and all nodes' percentages of loss. It takes one step, so that no
-    /// frame passes a cut that remains.
+    /// Replaces all one-way cuts, and the percentages of loss of all nodes and links. It takes one
+    /// step, so that no frame passes a cut that remains.
     pub(crate) fn replace_faults(
         &self,
         cuts: Vec<(NodeNumber, NodeNumber)>,
         lossy: Vec<(NodeNumber, u8)>,
+        lossy_links: Vec<(LinkNumber, u8)>,
     ) {
         self.change(|faults| {
             faults.cuts = cuts;
             faults.lossy = lossy;
+            faults.lossy_links = lossy_links;
         });
     }
 

@@ -11,10 +11,8 @@
 //! second later than hardware would. `tests/guests` has a kernel watchdog.
 
 mod disk;
-mod fault;
 pub mod search;
 mod setup;
-mod transient;
 
 use std::{
     collections::BTreeSet,
@@ -27,11 +25,13 @@ use std::{
 use self::{disk::SharedDisk, setup::SbdDisk};
 pub use self::{
     disk::Writer,
-    fault::Fault,
     setup::{CONFINE_SBD, Fencing, Origin, Setup, Topology, Tuning},
-    transient::{FaultCost, TransientFault, TransientKind},
 };
-use crate::{NodeNumber, containers::Containers};
+use crate::{
+    NodeNumber,
+    containers::Containers,
+    faults::{FaultKind, FaultTarget, Injection},
+};
 
 /// What the machines need. A test declares it with
 /// [`Need::Machines`](crate::sandbox::Need::Machines).
@@ -126,17 +126,18 @@ impl Testbed {
             .expect("the resource has written")
     }
 
-    /// Hits the node with the resource, waits for the recovery, and brings the fenced node back.
+    /// Gives the node with the resource lasting faults, waits for the recovery, and brings the fenced
+    /// node back.
     /// Returns `None` if that node was not fenced: it came back in time, or its partner has lost.
     ///
     /// # Errors
     /// The first violation.
-    pub fn fail_over(&mut self, fault: Fault) -> Result<Option<Failover>, Violation> {
-        if fault.is_symmetric(self.setup.topology) && self.writer().node == 1 {
+    pub fn fail_over(&mut self, faults: &[FaultKind]) -> Result<Option<Failover>, Violation> {
+        if self.is_symmetric(faults) && self.writer().node == 1 {
             // Node 1 is preferred, and two writers are possible only if the loser has the resource.
             self.move_writer(2)?;
         }
-        self.fail(self.writer().node, fault)
+        self.fail(self.writer().node, faults)
     }
 
     /// The same for any node.
@@ -146,18 +147,13 @@ impl Testbed {
     pub fn fail(
         &mut self,
         victim: NodeNumber,
-        fault: Fault,
+        faults: &[FaultKind],
     ) -> Result<Option<Failover>, Violation> {
         let earlier_writers = self.disk.writers().len();
-        self.suspects = if fault.is_symmetric(self.setup.topology) {
-            self.nodes.clone()
-        } else {
-            vec![victim]
-        };
         // systemd restarts corosync-qdevice, and with it the daemon. Only sbd delays that.
         let may_return = self.setup.fencing == Fencing::Power
             && self.setup.topology == Topology::Qdevice
-            && matches!(fault, Fault::Crash | Fault::CrashAndStop | Fault::Exit);
+            && matches!(faults[0], FaultKind::Kill | FaultKind::Terminate);
         let is_back = may_return.then(|| {
             let show_pid = "systemctl show -P MainPID corosync";
             let pid = self.machines.run(victim, show_pid);
@@ -167,7 +163,7 @@ impl Testbed {
             )
         });
         let began = SystemTime::now();
-        fault.inject(&mut self.machines, victim, &self.nodes);
+        self.inject(victim, faults);
         self.wait("a node is fenced or reset", |testbed| {
             let succeeds = |script| {
                 testbed
@@ -185,7 +181,6 @@ impl Testbed {
         // SBD_DELAY_START.
         self.await_health()?;
         let was_fenced = !self.down.is_empty();
-        fault.repair(&self.machines, victim);
         self.recover()?;
         Ok(match self.disk.writers()[earlier_writers - 1..] {
             [old, new, ..] if was_fenced => Some(Failover {
@@ -199,10 +194,15 @@ impl Testbed {
         })
     }
 
-    /// Begins a fault, for which that node may be fenced, and waits for nothing.
-    pub fn inject(&mut self, victim: NodeNumber, fault: Fault) {
-        self.suspects = vec![victim];
-        fault.inject(&mut self.machines, victim, &self.nodes);
+    /// Begins lasting faults, for which that node may be fenced, and waits for nothing.
+    pub fn inject(&mut self, victim: NodeNumber, faults: &[FaultKind]) {
+        self.suspects = if self.is_symmetric(faults) {
+            self.nodes.clone()
+        } else {
+            vec![victim]
+        };
+        let target = self.fault_target();
+        Injection::begin_lasting(&mut self.machines, target, victim, faults);
     }
 
     /// Ends all faults of the network, boots the nodes that are down, and waits until the cluster
@@ -315,6 +315,21 @@ impl Testbed {
                 return Err(Violation::NoRecovery(what.to_owned()));
             }
             thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// Whether both nodes of a pair are equally healthy, so that either may lose.
+    fn is_symmetric(&self, faults: &[FaultKind]) -> bool {
+        faults == [FaultKind::Split]
+            || (faults == [FaultKind::Cut] && self.setup.topology == Topology::TwoNode)
+    }
+
+    fn fault_target(&self) -> FaultTarget {
+        FaultTarget {
+            nodes: self.nodes.iter().copied().max().expect("there are nodes"),
+            application: "pacemaker",
+            workload: None,
+            restores_power: false,
         }
     }
 

@@ -22,13 +22,11 @@ mod search;
 pub(crate) mod site;
 mod soak;
 mod takeover;
-mod transient;
 
 pub(crate) fn tests() -> Vec<Test> {
     [
         search::tests(),
         takeover::tests(),
-        transient::tests(),
         faults::tests(),
         maintenance::tests(),
         interrupted::tests(),

@@ -8,7 +8,6 @@ pub(crate) mod membership;
 pub(crate) mod monitoring;
 pub(crate) mod operations;
 pub(crate) mod security;
-mod soak;
 
 pub(crate) fn tests() -> Vec<Test> {
     [
@@ -18,7 +17,6 @@ pub(crate) fn tests() -> Vec<Test> {
         monitoring::tests(),
         operations::tests(),
         security::tests(),
-        soak::tests(),
     ]
     .concat()
 }

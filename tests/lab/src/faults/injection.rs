@@ -76,6 +76,25 @@ impl Injection {
         }
     }
 
+    /// Begins these faults of one node, in this order. They last until its machine boots again.
+    pub fn begin_lasting(
+        machines: &mut Containers,
+        target: FaultTarget,
+        node: NodeNumber,
+        kinds: &[FaultKind],
+    ) {
+        let lasting = |&kind| TimedFault {
+            kind,
+            node,
+            length: Duration::MAX,
+            start: Duration::ZERO,
+        };
+        let mut injection = Self::new(&Round(kinds.iter().map(lasting).collect()), target);
+        for _ in kinds {
+            injection.step(machines);
+        }
+    }
+
     /// How long to wait before the next [`step`](Self::step); `None` when all faults have ended.
     #[must_use]
     pub fn time_to_step(&self) -> Option<Duration> {
@@ -117,7 +136,8 @@ impl Injection {
             FaultKind::Cut
             | FaultKind::Mute
             | FaultKind::Deaf
-            | FaultKind::Loss
+            | FaultKind::Loss(_)
+            | FaultKind::Link(_)
             | FaultKind::Split
             | FaultKind::DeadSwitch => return self.update_network(machines, Some(fault)),
             FaultKind::Solo => return self.signal_other_workloads(machines, fault.node, "STOP"),
@@ -144,6 +164,10 @@ impl Injection {
             FaultKind::Restart | FaultKind::ApplicationRestart => {
                 format!("unit={units}; {HOLD}{STOP}")
             }
+            FaultKind::Kill => signal("KILL", &units),
+            FaultKind::Terminate => signal("TERM", &units),
+            FaultKind::Stop => format!("unit={units}; {STOP}"),
+            FaultKind::BadFile => BREAK_FILE.to_owned(),
         };
         run_unless_off(machines, fault.node, &script);
     }
@@ -154,7 +178,8 @@ impl Injection {
             FaultKind::Cut
             | FaultKind::Mute
             | FaultKind::Deaf
-            | FaultKind::Loss
+            | FaultKind::Loss(_)
+            | FaultKind::Link(_)
             | FaultKind::Split
             | FaultKind::DeadSwitch => self.update_network(machines, None),
             FaultKind::Solo => self.signal_other_workloads(machines, fault.node, "CONT"),
@@ -174,7 +199,16 @@ impl Injection {
                 let script = self.signal_programs("CONT", fault.kind);
                 run_unless_off(machines, fault.node, &script);
             }
+            FaultKind::Kill => {
+                let restart = "systemctl --no-block restart corosync";
+                run_unless_off(machines, fault.node, restart);
+            }
+            FaultKind::BadFile => {
+                run_unless_off(machines, fault.node, "umount /etc/corosync/corosync.conf");
+            }
             FaultKind::Crash
+            | FaultKind::Terminate
+            | FaultKind::Stop
             | FaultKind::ApplicationCrash
             | FaultKind::Restart
             | FaultKind::ApplicationRestart => {
@@ -212,7 +246,12 @@ impl Injection {
 
     fn units(&self, kind: FaultKind) -> String {
         match kind {
-            FaultKind::Stall | FaultKind::Crash | FaultKind::Restart => "corosync".to_owned(),
+            FaultKind::Stall
+            | FaultKind::Crash
+            | FaultKind::Restart
+            | FaultKind::Kill
+            | FaultKind::Terminate
+            | FaultKind::Stop => "corosync".to_owned(),
             FaultKind::Pause => format!("corosync {}", self.target.application),
             _ => self.target.application.to_owned(),
         }
@@ -223,13 +262,16 @@ impl Injection {
         let all = machines.numbers();
         let mut cuts = Vec::new();
         let mut lossy = Vec::new();
+        let mut lossy_links = Vec::new();
         for fault in self.active.iter().map(|span| span.fault).chain(new) {
             for &from in &all {
                 let receivers = all.iter().filter(|&&to| self.blocks(fault, from, to));
                 cuts.extend(receivers.map(|&to| (from, to)));
             }
-            if fault.kind == FaultKind::Loss {
-                lossy.push((fault.node, LOSS_PERCENT));
+            match fault.kind {
+                FaultKind::Loss(percent) => lossy.push((fault.node, percent)),
+                FaultKind::Link(link) => lossy_links.push((link, 100)),
+                _ => {}
             }
         }
         for &machine in &all {
@@ -238,7 +280,7 @@ impl Injection {
                 cuts.extend(all.iter().map(|&to| (machine, to)));
             }
         }
-        machines.network().replace_faults(cuts, lossy);
+        machines.network().replace_faults(cuts, lossy, lossy_links);
     }
 
     fn blocks(&self, fault: TimedFault, from: NodeNumber, to: NodeNumber) -> bool {
@@ -312,4 +354,8 @@ const START_DC_CRASHES: &str = r"
     done'
 ";
 
-const LOSS_PERCENT: u8 = 25;
+/// With a mount, which a reboot undoes.
+const BREAK_FILE: &str = "
+    file=/etc/corosync/corosync.conf
+    { cat $file; echo }; } >/run/bad.conf && mount --bind /run/bad.conf $file
+";

@@ -31,6 +31,7 @@ pub(super) struct SharedDisk {
     /// The beginning of a line that was being written during the last read.
     unfinished: String,
     writers: Vec<Writer>,
+    downtime: Duration,
 }
 
 impl SharedDisk {
@@ -45,12 +46,18 @@ impl SharedDisk {
             file,
             unfinished: String::new(),
             writers: Vec::new(),
+            downtime: Duration::ZERO,
         }
     }
 
     /// All processes that have written, in that order.
     pub(super) fn writers(&self) -> &[Writer] {
         &self.writers
+    }
+
+    /// The sum of all gaps between two writes that are longer than [`GAP_MAX`].
+    pub(super) fn downtime(&self) -> Duration {
+        self.downtime
     }
 
     /// Reads the new lines.
@@ -61,10 +68,14 @@ impl SharedDisk {
         let end = self.unfinished.rfind('\n').map_or(0, |index| index + 1);
         let lines: String = self.unfinished.drain(..end).collect();
         for line in lines.lines() {
-            record(
-                &mut self.writers,
-                parse(line).unwrap_or_else(|| panic!("not a write: {line}")),
-            )?;
+            let write = parse(line).unwrap_or_else(|| panic!("not a write: {line}"));
+            if let Some(previous) = self.writers.last()
+                && let Ok(gap) = write.last_write.duration_since(previous.last_write)
+                && gap > GAP_MAX
+            {
+                self.downtime += gap;
+            }
+            record(&mut self.writers, write)?;
         }
         Ok(())
     }
@@ -95,6 +106,9 @@ fn parse(line: &str) -> Option<Writer> {
 pub(super) fn node_number(name: &str) -> Option<NodeNumber> {
     name.strip_prefix("node")?.parse().ok()
 }
+
+/// After a longer time without a write, the service counts as down.
+pub(super) const GAP_MAX: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {

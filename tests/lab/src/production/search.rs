@@ -17,12 +17,12 @@ use std::{
 
 use fastrand::Rng;
 
-use self::play::Play;
 pub use self::{
     cluster::ClusterKind,
-    outcome::{Breach, Excuse, Overlap, RoundOutcome},
+    outcome::{Breach, Excuse, FaultCost, Overlap, RoundOutcome},
 };
-use super::{Fencing, Testbed};
+use self::{outcome::AllowedLoss, play::Play};
+use super::{Fencing, Setup, Testbed};
 use crate::{
     NodeNumber,
     faults::{Round, daemon_timeouts},
@@ -51,8 +51,8 @@ pub struct PlacedRound {
 impl FencingSearch {
     /// Boots a cluster, and waits until the resource writes.
     #[must_use]
-    pub fn start(kind: ClusterKind) -> Self {
-        let testbed = Testbed::start(kind.setup());
+    pub fn start(setup: Setup) -> Self {
+        let testbed = Testbed::start(setup);
         testbed.machines.network().split_batches();
         if testbed.setup.fencing != Fencing::DisklessSbd {
             // Without a working device, most rounds would pass and prove nothing.
@@ -100,6 +100,14 @@ impl FencingSearch {
         PlacedRound { writer, faults }
     }
 
+    /// Whether the guarantee keeps this machine from being fenced or reset, if the round begins now.
+    #[must_use]
+    pub fn spares(&self, round: &Round, machine: NodeNumber) -> bool {
+        let setup = self.testbed.setup;
+        let node = node_of(machine, self.testbed.controller(), setup.node_count());
+        matches!(AllowedLoss::of(setup, round), AllowedLoss::Only(victims) if !victims.contains(&node))
+    }
+
     /// Causes the faults, boots the nodes that go down, and waits until the cluster is healthy. If
     /// it is [stuck](RoundOutcome::stuck), it cannot be used for another round.
     pub fn run(&mut self, round: &PlacedRound) -> RoundOutcome {
@@ -113,6 +121,11 @@ impl FencingSearch {
         };
         outcome
     }
+}
+
+/// The number that a machine has in a [`PlacedRound`].
+fn node_of(machine: NodeNumber, controller: NodeNumber, nodes: NodeNumber) -> NodeNumber {
+    (machine + nodes - controller) % nodes + 1
 }
 
 impl fmt::Display for PlacedRound {

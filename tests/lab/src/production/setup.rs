@@ -34,8 +34,8 @@ pub struct Setup {
     pub tuning: Tuning,
     /// Whether the daemon's state directory is on a disk that can hang.
     pub has_state_disks: bool,
-    /// Whether a second resource depends on the writer. A [`TransientFault`](super::TransientFault)
-    /// makes its stop slow, and the writer is demoted only after that.
+    /// Whether a second resource depends on the writer. A [round](super::search) makes its stop
+    /// slow, and the writer is demoted only after that.
     pub has_dependent: bool,
 }
 

@@ -3,8 +3,9 @@
 use corosync_client::admin::Remedy;
 use lab::{
     Flavour, NodeNumber,
+    faults::FaultKind,
     production::{
-        CONFINE_SBD, Fault,
+        CONFINE_SBD,
         Fencing::{DisklessSbd, Power},
         Setup, Testbed,
         Topology::{Arbiter, ThreeNodes, TwoNode},
@@ -56,7 +57,7 @@ fn an_arbiter_is_added_and_removed_under_diskless_sbd() {
                 "corosyncctl arbiter add node3 | ssh node3 corosync-arbiter join",
             )?;
             testbed.outlast_watchdog()?;
-            testbed.fail_over(Fault::PowerLoss)?;
+            testbed.fail_over(&[FaultKind::PowerLoss])?;
 
             testbed.machines.run(1, "corosyncctl restart --rolling");
             testbed.await_health()?;
@@ -188,7 +189,7 @@ fn pcs_enables_sbd_beside_an_arbiter() {
             1,
             "pcs property set stonith-watchdog-timeout=10 && pcs stonith delete fence",
         )?;
-        testbed.fail(1, Fault::PowerLoss).map(drop)
+        testbed.fail(1, &[FaultKind::PowerLoss]).map(drop)
     });
 }
 

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use lab::{
     Flavour,
+    faults::FaultKind::{self, BadFile, Cut, Kill, PowerLoss, Split, Stall, Stop, Terminate},
     production::{
-        Failover, Fault,
+        Failover,
         Fencing::{DisklessSbd, Power, SbdWithDisk},
         Setup, Testbed,
         Topology::{Arbiter, Qdevice, ThreeNodes, TwoNode},
@@ -48,22 +49,16 @@ pub(super) fn tests() -> Vec<Test> {
 fn diskless_sbd_protects_three_nodes() {
     survive(
         Setup::new(DisklessSbd, ThreeNodes),
-        &[Fault::CrashAndStop, Fault::CrashForGood, Fault::Hang],
+        &[&[Kill, Stop], &[BadFile, Kill], &[Stall]],
     );
 }
 
 fn diskless_sbd_protects_a_pair_with_an_arbiter() {
-    survive(
-        Setup::new(DisklessSbd, Arbiter),
-        &[Fault::Crash, Fault::Split],
-    );
+    survive(Setup::new(DisklessSbd, Arbiter), &[&[Kill], &[Split]]);
 }
 
 fn diskless_sbd_protects_a_pair_with_qdevice() {
-    survive(
-        Setup::new(DisklessSbd, Qdevice),
-        &[Fault::Crash, Fault::CrashAndCut],
-    );
+    survive(Setup::new(DisklessSbd, Qdevice), &[&[Kill], &[Cut, Kill]]);
 }
 
 fn diskless_sbd_protects_three_nodes_with_fast_detection() {
@@ -91,7 +86,7 @@ fn sbd_with_a_disk_protects_three_nodes() {
 }
 
 fn sbd_with_a_disk_protects_two_node() {
-    survive(Setup::new(SbdWithDisk, TwoNode), &[Fault::Cut]);
+    survive(Setup::new(SbdWithDisk, TwoNode), &[&[Cut]]);
 }
 
 fn sbd_with_a_disk_protects_a_pair_with_qdevice() {
@@ -170,7 +165,7 @@ fn promotion_times(setup: Setup, trials: usize) -> Vec<Duration> {
             let mut times = Vec::new();
             for _ in 0..trials {
                 times.push(
-                    trial(testbed, setup, Fault::Crash)?
+                    trial(testbed, setup, &[Kill])?
                         .expect("the resource has moved")
                         .promotion,
                 );
@@ -182,10 +177,10 @@ fn promotion_times(setup: Setup, trials: usize) -> Vec<Duration> {
 }
 
 /// `sample`: the faults of the short run.
-fn survive(setup: Setup, sample: &[Fault]) {
+fn survive(setup: Setup, sample: &[&[FaultKind]]) {
     let faults = rounds().map_or_else(
         || sample.to_vec(),
-        |rounds| Fault::all(setup.topology).repeat(rounds),
+        |rounds| lasting_faults(setup).repeat(rounds),
     );
     on_testbed(setup, |testbed| {
         let mode = match setup.fencing {
@@ -205,10 +200,28 @@ fn survive(setup: Setup, sample: &[Fault]) {
     }
 }
 
+/// Those that differ from each other in such a cluster. Each gets its node fenced.
+fn lasting_faults(setup: Setup) -> Vec<&'static [FaultKind]> {
+    let mut faults: Vec<&[FaultKind]> = vec![
+        &[Kill],
+        &[BadFile, Kill],
+        &[Cut, Kill],
+        &[Kill, Stop],
+        &[Terminate],
+        &[Stall],
+        &[PowerLoss],
+        &[Cut],
+    ];
+    if matches!(setup.topology, Qdevice | Arbiter) {
+        faults.push(&[Split]);
+    }
+    faults
+}
+
 /// Its violations are printed for comparison, and do not fail the test.
 fn observe_corosync(setup: Setup) {
     let mut healthy = None;
-    for fault in Fault::all(setup.topology) {
+    for fault in lasting_faults(setup) {
         let mut testbed = healthy.take().unwrap_or_else(|| Testbed::start(setup));
         if trial(&mut testbed, setup, fault).is_ok() {
             healthy = Some(testbed);
@@ -216,7 +229,11 @@ fn observe_corosync(setup: Setup) {
     }
 }
 
-fn trial(testbed: &mut Testbed, setup: Setup, fault: Fault) -> Result<Option<Failover>, Violation> {
+fn trial(
+    testbed: &mut Testbed,
+    setup: Setup,
+    fault: &[FaultKind],
+) -> Result<Option<Failover>, Violation> {
     let result = testbed.fail_over(fault);
     let text = match &result {
         Ok(Some(Failover { promotion, margin })) => {
@@ -233,7 +250,7 @@ fn trial(testbed: &mut Testbed, setup: Setup, fault: Fault) -> Result<Option<Fai
 }
 
 /// The newest incident has the cause, the fencing and the promotion.
-fn check_story(testbed: &Testbed, fault: Fault) {
+fn check_story(testbed: &Testbed, fault: &[FaultKind]) {
     let survivor = testbed.writer().node;
     let history = testbed.machines.run(survivor, "corosyncctl history");
     let story = history
@@ -241,7 +258,7 @@ fn check_story(testbed: &Testbed, fault: Fault) {
         .find(|it| it.contains(" fenced node "));
     let story = story.unwrap_or_else(|| panic!("no fencing in:\n{history}"));
     println!("{story}");
-    let is_crash = matches!(fault, Fault::Crash | Fault::CrashForGood);
+    let is_crash = matches!(fault, [Kill] | [BadFile, Kill]);
     // No crash notice is sent under Pacemaker, so the others see only silence.
     let has_waited = story.contains("no messages were delivered for");
     assert!(!is_crash || has_waited, "{history}");

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 use lab::{
     Flavour, NodeNumber,
+    faults::FaultKind,
     production::{
-        Fault,
         Fencing::{self, DisklessSbd, Power, SbdWithDisk},
         Origin, Setup, Testbed,
         Topology::ThreeNodes,
@@ -62,7 +62,7 @@ fn lose_power_during_restarts(fencing: Fencing, origin: Origin) {
     };
     on_testbed(setup, |testbed| {
         add_app(testbed)?;
-        let plain = outage(testbed, Fault::PowerLoss)?;
+        let plain = outage(testbed, FaultKind::PowerLoss)?;
         let steps = [
             "in standby",
             "stopping pacemaker",
@@ -81,7 +81,7 @@ fn lose_power_during_restarts(fencing: Fencing, origin: Origin) {
             testbed
                 .machines
                 .wait(first, &format!("{journal} | grep '^{step}'"));
-            let during = outage(testbed, Fault::PowerLoss)?;
+            let during = outage(testbed, FaultKind::PowerLoss)?;
             println!("{fencing:?}, {step}: {during:.1?}, plain failover {plain:.1?}");
             // If the victim has just won the election of a controller, pacemaker waits for it.
             // An election also stalls if a controller stops in it. That timer starts only when the
@@ -105,20 +105,40 @@ fn lose_power_during_restarts(fencing: Fencing, origin: Origin) {
 }
 
 fn a_takeover_fences_a_node_that_loses_power() {
-    fail_during_takeover(Power, Fault::PowerLoss, "ready to switch", Leader::Survives);
+    fail_during_takeover(
+        Power,
+        FaultKind::PowerLoss,
+        "ready to switch",
+        Leader::Survives,
+    );
     if rounds().is_some() {
-        fail_during_takeover(Power, Fault::PowerLoss, "is saved", Leader::Survives);
-        fail_during_takeover(Power, Fault::PowerLoss, "has been stopped", Leader::Fails);
+        fail_during_takeover(Power, FaultKind::PowerLoss, "is saved", Leader::Survives);
+        fail_during_takeover(
+            Power,
+            FaultKind::PowerLoss,
+            "has been stopped",
+            Leader::Fails,
+        );
     }
 }
 
 /// The node keeps writing, and tries both daemons, until sbd finds the message.
 fn a_takeover_fences_a_node_that_is_cut_off_through_the_sbd_disk() {
-    fail_during_takeover(SbdWithDisk, Fault::Cut, "ready to switch", Leader::Survives);
+    fail_during_takeover(
+        SbdWithDisk,
+        FaultKind::Cut,
+        "ready to switch",
+        Leader::Survives,
+    );
 }
 
 fn a_takeover_leaves_an_early_failure_to_diskless_sbd() {
-    fail_during_takeover(DisklessSbd, Fault::PowerLoss, "prepared", Leader::Survives);
+    fail_during_takeover(
+        DisklessSbd,
+        FaultKind::PowerLoss,
+        "prepared",
+        Leader::Survives,
+    );
 }
 
 /// What becomes of the node that runs the command.
@@ -129,7 +149,7 @@ enum Leader {
 }
 
 /// The node with `db` fails when the command has reported `step`, and stays away.
-fn fail_during_takeover(fencing: Fencing, fault: Fault, step: &str, leader: Leader) {
+fn fail_during_takeover(fencing: Fencing, fault: FaultKind, step: &str, leader: Leader) {
     on_testbed(on_corosync(fencing), |testbed| {
         add_app(testbed)?;
         // The sample saves the time for this, and so has a stricter limit.
@@ -164,7 +184,7 @@ fn a_takeover_waits_for_a_node_that_diskless_sbd_does_not_reset() {
         let writer = testbed.writer();
         let survivor = writer.node % 3 + 1;
         take_over_until(testbed, "ready to switch", Leader::Survives);
-        testbed.inject(writer.node, Fault::Cut);
+        testbed.inject(writer.node, &[FaultKind::Cut]);
         testbed.await_condition(
             survivor,
             "ssh $(timeout 5 crmadmin -Dq 2>&1) journalctl -u corosync-takeover | grep 'not reset'",
@@ -175,7 +195,7 @@ fn a_takeover_waits_for_a_node_that_diskless_sbd_does_not_reset() {
         assert_eq!(testbed.writer().first_write, writer.first_write);
 
         let began = Instant::now();
-        testbed.inject(writer.node, Fault::PowerLoss);
+        testbed.inject(writer.node, &[FaultKind::PowerLoss]);
         recover(testbed)?;
         println!("recovered {:.1?} after the reboot", began.elapsed());
         assert!(began.elapsed() <= TAKEOVER_DELAY_MAX);
@@ -231,10 +251,10 @@ fn start(testbed: &Testbed, node: NodeNumber, arguments: &str) {
 }
 
 /// Hits the node with `db`. Returns the time until all resources run again.
-fn outage(testbed: &mut Testbed, fault: Fault) -> Result<Duration, Violation> {
+fn outage(testbed: &mut Testbed, fault: FaultKind) -> Result<Duration, Violation> {
     let victim = testbed.writer().node;
     let began = Instant::now();
-    testbed.inject(victim, fault);
+    testbed.inject(victim, &[fault]);
     await_service(testbed, victim % 3 + 1)?;
     Ok(began.elapsed())
 }

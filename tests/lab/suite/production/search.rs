@@ -2,43 +2,62 @@
 //!
 //! Without `FULL`, this is a short sample of the fixed rounds. `FROM` and `SEEDS` select the random
 //! rounds of each cluster. `FENCED` has a cluster and rounds to repeat, and `FENCED_ROUNDS` says how
-//! often. Debian's corosync is only measured.
+//! often. It can also be `sweep`. Debian's corosync is only measured.
+
+mod series;
+mod sweep;
 
 use std::{
     cmp::Ordering,
     env,
-    str::FromStr,
     time::{Duration, Instant},
 };
 
 use lab::{
     Flavour,
-    production::search::{
-        Breach, ClusterKind, Excuse, FencingSearch, Overlap, PlacedRound, RoundOutcome,
+    production::{
+        Fencing, Setup, Topology, Tuning,
+        search::{Breach, ClusterKind, FaultCost, FencingSearch, Overlap, PlacedRound},
     },
     sandbox::{Outcome, Test},
     system_tests,
 };
 
+use self::series::{PlayedRound, RoundSeries, assert_kept, log, parse, play};
 use super::MACHINES;
-use crate::rounds::{self, DISKS, command_for, setting, time_of_day};
+use crate::rounds::{DISKS, setting};
 
 pub(super) fn tests() -> Vec<Test> {
-    if env::var_os("FENCED").is_some() {
-        return system_tests![[MACHINES, DISKS] the_given_rounds_break_no_promise];
+    match env::var("FENCED").as_deref() {
+        Ok("sweep") => [sweep::of_this_daemon(), sweep::of_corosync()].concat(),
+        Ok(_) => system_tests![[MACHINES, DISKS] the_given_rounds_break_no_promise],
+        Err(_) if env::var_os("FULL").is_none() => sample(),
+        Err(_) => [sweep::of_this_daemon(), searches(), aimed(), sample()].concat(),
     }
-    if env::var_os("FULL").is_none() {
-        return system_tests![
-            [MACHINES, DISKS] diskless_sbd_survives_a_sample_of_rounds,
-            [MACHINES, DISKS] power_fencing_survives_a_sample_of_rounds,
-        ];
-    }
+}
+
+fn sample() -> Vec<Test> {
+    system_tests![
+        [MACHINES, DISKS] a_new_cluster_rides_out_short_faults,
+        [MACHINES, DISKS] a_node_that_returns_while_it_is_being_fenced_harms_no_other,
+        [MACHINES, DISKS] a_controller_that_returns_leaves_the_others_promotable,
+        [MACHINES, DISKS] diskless_sbd_survives_a_sample_of_rounds,
+        [MACHINES, DISKS] power_fencing_survives_a_sample_of_rounds,
+    ]
+}
+
+fn searches() -> Vec<Test> {
     system_tests![
         [MACHINES, DISKS] random_faults_under_diskless_sbd_break_no_promise,
         [MACHINES, DISKS] random_faults_under_sbd_with_a_disk_break_no_promise,
         [MACHINES, DISKS] random_faults_under_power_fencing_break_no_promise,
         [MACHINES, DISKS] random_faults_of_migrated_clusters_break_no_promise,
         [MACHINES, DISKS] random_faults_of_four_nodes_break_no_promise,
+    ]
+}
+
+fn aimed() -> Vec<Test> {
+    system_tests![
         [MACHINES, DISKS] only_diskless_sbd_has_two_writers_after_quorum_in_turn,
         [MACHINES, DISKS] a_common_pause_costs_no_node_under_diskless_sbd,
         [MACHINES, DISKS] a_common_pause_costs_no_node_under_sbd_with_a_disk,
@@ -50,8 +69,33 @@ pub(super) fn tests() -> Vec<Test> {
         [MACHINES, DISKS] a_controller_that_is_respawned_at_once_costs_no_node,
         [MACHINES, DISKS] a_controller_that_is_respawned_late_resets_its_node,
         [MACHINES, DISKS] a_scheduler_that_crashes_on_the_configuration_resets_no_node,
+        [MACHINES, DISKS] a_controller_that_dies_after_a_lease_gap_harms_no_other,
+        [MACHINES, DISKS] without_fencing_a_restart_after_a_crash_gives_no_second_writer,
         [MACHINES, DISKS] the_judge_notices_a_broken_fence_agent,
     ]
+}
+
+fn a_new_cluster_rides_out_short_faults() {
+    let rounds = [
+        "db:2 stall:2:3:0",
+        "db:2 freeze:2:3:0",
+        "db:2 cut:2:4:0",
+        "db:2 switch:2:4:0",
+        "db:1 cut:1:2:0 cut:1:2:3 cut:1:2:6",
+    ];
+    let series = play("sbd three", &rounds);
+    for PlayedRound { round, outcome, .. } in &series.played {
+        assert_eq!(outcome.cost(&round.faults), FaultCost::Nothing, "{round}");
+    }
+}
+
+fn a_node_that_returns_while_it_is_being_fenced_harms_no_other() {
+    let rounds = ["db:2 cut:2:9:0", "db:2 stall:2:8:0", "db:2 kill:2:2:0"];
+    assert_kept(&[play("migrated sbd three", &rounds)]);
+}
+
+fn a_controller_that_returns_leaves_the_others_promotable() {
+    assert_kept(&[play("migrated power three", &["db:1 stall:1:9:0"])]);
 }
 
 /// The samples stay seconds away from any timeout that could fail them on a busy host.
@@ -183,7 +227,7 @@ fn a_controller_that_is_respawned_late_resets_its_node() {
 fn a_scheduler_that_crashes_on_the_configuration_resets_no_node() -> Outcome {
     let mut kind: ClusterKind = parse("sbd three");
     kind.flavour = Flavour::under_test();
-    let mut testbed = FencingSearch::start(kind).testbed;
+    let mut testbed = FencingSearch::start(kind.setup()).testbed;
     let set_value = |value| {
         format!(
             "crm_resource --resource dependent --utilization --set-parameter cpu --parameter-value {value}"
@@ -214,9 +258,52 @@ fn a_scheduler_that_crashes_on_the_configuration_resets_no_node() -> Outcome {
     Outcome::Holds
 }
 
+/// Stalls of these lengths usually end between the expiry of the lease and the eviction. A
+/// controller that heard of the gap would need about a second to correct its "no quorum".
+fn a_controller_that_dies_after_a_lease_gap_harms_no_other() {
+    // sbd's longer timeout would hide the harm.
+    let setup = Setup {
+        tuning: Tuning::Defaults,
+        ..parse::<ClusterKind>("sbd three").setup()
+    };
+    let mut search = FencingSearch::start(setup);
+    let stalls = [7.98, 7.92, 7.96].into_iter().cycle();
+    for (stall, delay) in stalls.zip([0.1, 0.7, 0.85, 1.05, 1.2, 1.4]) {
+        let round = parse(&format!(
+            "db:1 stall:1:{stall}:0 power:1:0:{}",
+            stall + delay
+        ));
+        let outcome = search.run(&round);
+        assert_eq!(
+            outcome.breaches(setup, &round.faults),
+            [],
+            "{round}: {outcome}"
+        );
+    }
+}
+
+/// If the others heard of the crash at once, they would promote the resource before the node is back.
+fn without_fencing_a_restart_after_a_crash_gives_no_second_writer() {
+    let mut search = FencingSearch::start(Setup {
+        flavour: Flavour::under_test(),
+        // Nothing is promised after an eviction, and a busy host can need 7 s for the restart.
+        totem: "token: 10000",
+        ..Setup::new(Fencing::Power, Topology::ThreeNodes)
+    });
+    let disable = "crm_attribute --name stonith-enabled --update false";
+    let result = search.testbed.operate(1, disable);
+    result.unwrap_or_else(|violation| panic!("{violation}"));
+    for round in ["db:2 kill:2:2:0", "db:1 kill:1:2:0"].repeat(5) {
+        let round: PlacedRound = parse(round);
+        let outcome = search.run(&round);
+        let cost = outcome.cost(&round.faults);
+        assert!(cost <= FaultCost::Resource, "{round}: {outcome}");
+    }
+}
+
 fn the_judge_notices_a_broken_fence_agent() {
-    let kind = parse("power three");
-    let mut search = FencingSearch::start(kind);
+    let setup = parse::<ClusterKind>("power three").setup();
+    let mut search = FencingSearch::start(setup);
     let wrong_outlet = "if mkdir /shared/once; then target=$(uname -n); fi";
     for (defect, round, breach) in [
         ("exit 0", "db:2 cut:2:20:0", Breach::TwoWriters),
@@ -229,7 +316,7 @@ fn the_judge_notices_a_broken_fence_agent() {
         let round = parse(round);
         let outcome = search.run(&round);
         println!("{defect}: {outcome}");
-        assert_eq!(outcome.breaches(kind, &round.faults), [breach]);
+        assert_eq!(outcome.breaches(setup, &round.faults), [breach]);
     }
 }
 
@@ -243,15 +330,6 @@ fn the_given_rounds_break_no_promise() {
     let repetitions = 0..setting("FENCED_ROUNDS").unwrap_or(1);
     let rounds: Vec<&str> = repetitions.flat_map(|_| rounds.split(';')).collect();
     assert_kept(&[play(cluster, &rounds)]);
-}
-
-fn play(cluster: &str, rounds: &[&str]) -> RoundSeries {
-    let mut series = RoundSeries::new(parse(cluster));
-    for round in rounds {
-        series.run(parse(round));
-    }
-    series.finish();
-    series
 }
 
 fn search(cluster: &str) -> RoundSeries {
@@ -290,131 +368,6 @@ fn compare_with_corosync(ours: &RoundSeries) {
     }
     theirs.finish();
 }
-
-fn assert_kept(all: &[RoundSeries]) {
-    let mut failures = Vec::new();
-    for series in all.iter().filter(|it| it.kind.flavour == Flavour::Ours) {
-        for played in series.played.iter().filter(|it| !it.breaches.is_empty()) {
-            let command = repeat_command(&format!("{} {}", series.kind, played.round));
-            failures.push(format!("{:?}; repeat: {command}", played.breaches));
-        }
-    }
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
-}
-
-/// Plays and reports rounds.
-struct RoundSeries {
-    kind: ClusterKind,
-    /// `None` until a round needs it, and again after it has not recovered.
-    cluster: Option<FencingSearch>,
-    played: Vec<PlayedRound>,
-}
-
-struct PlayedRound {
-    round: PlacedRound,
-    outcome: RoundOutcome,
-    breaches: Vec<Breach>,
-    excuse: Option<Excuse>,
-}
-
-impl RoundSeries {
-    fn new(kind: ClusterKind) -> Self {
-        Self {
-            kind,
-            cluster: None,
-            played: Vec::new(),
-        }
-    }
-
-    fn cluster(&mut self) -> &mut FencingSearch {
-        self.cluster
-            .get_or_insert_with(|| FencingSearch::start(self.kind))
-    }
-
-    fn run(&mut self, round: PlacedRound) -> RoundOutcome {
-        let kind = self.kind;
-        let cluster = self.cluster();
-        let time = time_of_day();
-        let start = Instant::now();
-        let outcome = cluster.run(&round);
-        let seconds = start.elapsed().as_secs();
-        let breaches = outcome.breaches(kind, &round.faults);
-        let excuse = outcome.excuse(kind, &round.faults);
-
-        let case = format!("{kind} {round}");
-        let line = format!("{time} {case:64} {seconds:3} s, {outcome}");
-        match excuse {
-            _ if !breaches.is_empty() => log(&format!("{line}: BROKEN {breaches:?}")),
-            Some(excuse) => log(&format!("{line}: EXCUSED ({excuse:?})")),
-            None => log(&format!("{line}: ok")),
-        }
-        if !breaches.is_empty() || excuse.is_some() {
-            log(&format!("    repeat: {}", repeat_command(&case)));
-            let suffix = format!(".{}", time.replace(':', ""));
-            cluster.testbed.machines.keep_logs(&suffix);
-        }
-        if outcome.stuck.is_some() {
-            self.cluster = None;
-        }
-        self.played.push(PlayedRound {
-            round,
-            outcome: outcome.clone(),
-            breaches,
-            excuse,
-        });
-        outcome
-    }
-
-    /// Stops the cluster. Its journals are kept if it has lost a node, to explain a comparison.
-    fn finish(&mut self) {
-        if self.played.is_empty() {
-            return;
-        }
-        let kind = self.kind;
-        let costly = self.count(|it| !it.outcome.lost.is_empty());
-        if let Some(mut cluster) = self.cluster.take() {
-            // After the other rounds, the next one would notice a late reset.
-            if kind.flavour == Flavour::Ours {
-                let result = cluster.testbed.outlast_watchdog();
-                result.unwrap_or_else(|violation| panic!("{kind}: in the end, {violation}"));
-            }
-            if costly > 0 {
-                let suffix = format!(".{kind}").replace(' ', "-");
-                cluster.testbed.machines.keep_logs(&suffix);
-            }
-        }
-        let with = |breach| self.count(|it| it.breaches.contains(&breach));
-        log(&format!(
-            "{kind}: {} rounds, {costly} cost a node, {} a healthy one, {} with two writers, \
-             {} without recovery, {} excused",
-            self.played.len(),
-            with(Breach::HealthyNodeLost),
-            with(Breach::TwoWriters),
-            with(Breach::NoRecovery),
-            self.count(|it| it.excuse.is_some()),
-        ));
-    }
-
-    fn count(&self, condition: impl Fn(&PlayedRound) -> bool) -> usize {
-        self.played.iter().filter(|it| condition(it)).count()
-    }
-}
-
-fn repeat_command(case: &str) -> String {
-    // `tests/debian13` sets it.
-    let is_debian13 = env::var_os("DEBIAN13").is_some();
-    command_for(if is_debian13 { "debian13" } else { STAGE }, case)
-}
-
-fn log(line: &str) {
-    rounds::log(STAGE, line);
-}
-
-fn parse<T: FromStr<Err = String>>(text: &str) -> T {
-    text.parse().unwrap_or_else(|error| panic!("{error}"))
-}
-
-const STAGE: &str = "pacemaker";
 
 /// Longer than the failure detection takes. In the second round, the first nodes have quorum.
 const PAUSES_OF_THREE: [&str; 3] = [

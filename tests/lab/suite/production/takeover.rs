@@ -8,7 +8,8 @@ use std::{
 
 use lab::{
     Flavour, NodeNumber,
-    production::{Fault, Fencing, Setup, Testbed, Topology, Tuning, Violation},
+    faults::FaultKind,
+    production::{Fencing, Setup, Testbed, Topology, Tuning, Violation},
     sandbox::Test,
     system_tests,
 };
@@ -101,7 +102,7 @@ impl PowerLoss {
             fs::read_to_string(&report).is_ok_and(|text| text.contains(self.step))
         })?;
         watch(testbed, self.delay)?;
-        testbed.inject(self.node, Fault::PowerLoss);
+        testbed.inject(self.node, &[FaultKind::PowerLoss]);
         watch(testbed, self.length)?;
 
         let booted = Instant::now();

@@ -7,12 +7,13 @@ use crate::{
     production::{Fencing, Origin, Setup, Topology, Tuning},
 };
 
-/// A set-up for the search. The text form is `[corosync] [migrated] FENCING [four] TOPOLOGY`, such
-/// as `sbd three`. A migrated cluster has Debian's settings, and any other those of the guide.
+/// A set-up for the search. The text form is `[corosync] [pings] [migrated] FENCING [four] TOPOLOGY`,
+/// such as `sbd three`. A migrated cluster has Debian's settings, and any other those of the guide.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct ClusterKind {
     /// The daemon.
     pub flavour: Flavour,
+    has_patient_pings: bool,
     tuning: Tuning,
     fencing: Fencing,
     nodes_per_half: NodeNumber,
@@ -30,9 +31,12 @@ impl ClusterKind {
         self
     }
 
-    pub(super) fn setup(self) -> Setup {
+    /// What to install.
+    #[must_use]
+    pub fn setup(self) -> Setup {
         // The test bed sets these up only with the file of pcs.
         let needs_file = self.flavour == Flavour::Debian
+            || self.has_patient_pings
             || matches!(self.topology, Topology::TwoNode | Topology::Qdevice);
         Setup {
             flavour: self.flavour,
@@ -44,7 +48,12 @@ impl ClusterKind {
             tuning: self.tuning,
             nodes_per_half: self.nodes_per_half,
             // A node can return while the agent is switching it off.
-            agent_seconds: 3,
+            agent_seconds: 5,
+            totem: if self.has_patient_pings {
+                PATIENT_PINGS
+            } else {
+                ""
+            },
             has_dependent: true,
             has_state_disks: true,
             ..Setup::new(self.fencing, self.topology)
@@ -58,6 +67,7 @@ impl ClusterKind {
                 Some(_) => Flavour::Debian,
                 None => Flavour::Ours,
             },
+            has_patient_pings: words.next_if_eq(&"pings").is_some(),
             tuning: match words.next_if_eq(&"migrated") {
                 Some(_) => Tuning::Defaults,
                 None => Tuning::Guide,
@@ -77,6 +87,9 @@ impl fmt::Display for ClusterKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.flavour == Flavour::Debian {
             f.write_str("corosync ")?;
+        }
+        if self.has_patient_pings {
+            f.write_str("pings ")?;
         }
         if self.tuning == Tuning::Defaults {
             f.write_str("migrated ")?;
@@ -108,6 +121,14 @@ fn name_of<T: Copy + PartialEq>(table: &[(T, &'static str)], value: T) -> &'stat
     let (_, name) = found.expect("each value has a name");
     name
 }
+
+/// With these, knet rarely takes a lossy link for dead, and uses a link again at its first answer.
+const PATIENT_PINGS: &str = "interface {
+linknumber: 0
+knet_ping_interval: 200
+knet_ping_timeout: 5000
+knet_pong_count: 1
+}";
 
 const FENCINGS: [(Fencing, &str); 3] = [
     (Fencing::Power, "power"),

@@ -2,7 +2,6 @@
 
 use std::{cmp::Ordering, collections::BTreeSet, fmt, time::Duration};
 
-use super::ClusterKind;
 use crate::{
     NodeNumber,
     faults::{FaultKind, Round, STAGGER, TimedFault},
@@ -22,6 +21,31 @@ pub struct RoundOutcome {
     pub stuck: Option<String>,
     /// From the writer's last write to the first one of its successor, if it got one.
     pub margin: Option<Duration>,
+    /// The sum of the gaps of more than a second in which no node wrote.
+    pub downtime: Duration,
+    /// Whether there was a new ring, or a node without quorum.
+    pub has_new_view: bool,
+    /// Whether a resource was stopped or started.
+    pub has_resource_action: bool,
+}
+
+/// The worst that a round has caused, in ascending order of harm.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum FaultCost {
+    /// Nothing but a delay of messages.
+    Nothing,
+    /// A new ring, or a node without quorum.
+    Membership,
+    /// A resource was stopped.
+    Resource,
+    /// The node with the fault was fenced or reset.
+    ThatNode,
+    /// Another node was.
+    HealthyNode,
+    /// The cluster needs an administrator.
+    NoRecovery,
+    /// Two processes wrote at the same time.
+    TwoWriters,
 }
 
 /// Two processes have written at the same time. The nodes are numbered as in the round.
@@ -77,14 +101,14 @@ pub(super) enum AllowedLoss {
 impl RoundOutcome {
     /// Judges the outcome of these faults.
     #[must_use]
-    pub fn breaches(&self, kind: ClusterKind, faults: &Round) -> Vec<Breach> {
-        let is_loss_allowed = match AllowedLoss::of(kind.setup(), faults) {
+    pub fn breaches(&self, setup: Setup, faults: &Round) -> Vec<Breach> {
+        let is_loss_allowed = match AllowedLoss::of(setup, faults) {
             AllowedLoss::Only(victims) => self.lost.is_subset(&victims),
             AllowedLoss::AtMost(count) => self.lost.len() <= count,
             AllowedLoss::All => true,
         };
         let mut breaches = Vec::new();
-        if self.overlap.is_some() && self.excuse(kind, faults).is_none() {
+        if self.overlap.is_some() && self.excuse(setup, faults).is_none() {
             breaches.push(Breach::TwoWriters);
         }
         if !is_loss_allowed {
@@ -98,9 +122,9 @@ impl RoundOutcome {
 
     /// `None` unless there were two writers beyond the guarantee.
     #[must_use]
-    pub fn excuse(&self, kind: ClusterKind, faults: &Round) -> Option<Excuse> {
+    pub fn excuse(&self, setup: Setup, faults: &Round) -> Option<Excuse> {
         let overlap = self.overlap?;
-        if kind.setup().fencing != Fencing::DisklessSbd {
+        if setup.fencing != Fencing::DisklessSbd {
             return None;
         }
         if overlap.had_quorum_in_turn {
@@ -111,6 +135,31 @@ impl RoundOutcome {
             kind => kind == FaultKind::DcCrash,
         });
         has_crashed.then_some(Excuse::InsidePacemaker)
+    }
+
+    /// What these faults have cost, whether or not that breaks a promise.
+    #[must_use]
+    pub fn cost(&self, faults: &Round) -> FaultCost {
+        // Behind a dead switch, each node is as healthy as the others.
+        let is_victim = |&node: &NodeNumber| {
+            let hits = |it: &TimedFault| it.node == node && it.kind != FaultKind::DeadSwitch;
+            faults.0.iter().any(hits)
+        };
+        if self.overlap.is_some() {
+            FaultCost::TwoWriters
+        } else if self.stuck.is_some() {
+            FaultCost::NoRecovery
+        } else if !self.lost.iter().all(is_victim) {
+            FaultCost::HealthyNode
+        } else if !self.lost.is_empty() {
+            FaultCost::ThatNode
+        } else if self.has_resource_action {
+            FaultCost::Resource
+        } else if self.has_new_view {
+            FaultCost::Membership
+        } else {
+            FaultCost::Nothing
+        }
     }
 
     /// Two writers are worse than no recovery, and that is worse than any number of lost nodes.
@@ -156,7 +205,7 @@ fn splits_in_halves(setup: Setup, fault: TimedFault) -> bool {
         FaultKind::Cut
         | FaultKind::Mute
         | FaultKind::Deaf
-        | FaultKind::Loss
+        | FaultKind::Loss(_)
         | FaultKind::DeadSwitch => setup.topology == Topology::TwoNode,
         _ => false,
     }
@@ -176,6 +225,7 @@ fn is_short_common_pause(setup: Setup, round: &Round) -> bool {
 impl fmt::Display for RoundOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "DC node{}, lost {:?}", self.controller, self.lost)?;
+        write!(f, ", down {:.1} s", self.downtime.as_secs_f64())?;
         if let Some(margin) = self.margin {
             write!(f, ", margin {:.1} s", margin.as_secs_f64())?;
         }
@@ -199,6 +249,11 @@ const SBD_CHECKS: Duration = Duration::from_secs(3);
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::production::search::ClusterKind;
+
+    fn setup(cluster: &str) -> Setup {
+        cluster.parse::<ClusterKind>().unwrap().setup()
+    }
 
     #[test]
     fn two_writers_are_excused_only_under_diskless_sbd_and_by_a_limit() {
@@ -219,7 +274,7 @@ mod tests {
                 }),
                 ..RoundOutcome::default()
             };
-            let found = outcome.excuse(cluster.parse().unwrap(), &faults.parse().unwrap());
+            let found = outcome.excuse(setup(cluster), &faults.parse().unwrap());
             assert_eq!(found, excuse, "{cluster} {faults}");
         }
     }
@@ -248,7 +303,7 @@ mod tests {
                 lost: lost.iter().copied().collect(),
                 ..RoundOutcome::default()
             };
-            let breaches = outcome.breaches(cluster.parse().unwrap(), &faults.parse().unwrap());
+            let breaches = outcome.breaches(setup(cluster), &faults.parse().unwrap());
             assert_eq!(breaches.is_empty(), is_allowed, "{cluster} {faults}");
         }
     }

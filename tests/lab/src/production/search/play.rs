@@ -1,18 +1,19 @@
 //! One round in progress. Nothing helps the cluster, except that machines boot again.
 
 use std::{
+    fs,
     process::Stdio,
     thread,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use super::{Overlap, PlacedRound, RoundOutcome, outcome::AllowedLoss};
+use super::{Overlap, PlacedRound, RoundOutcome, node_of, outcome::AllowedLoss};
 use crate::{
     NodeNumber,
-    faults::{FaultKind, FaultTarget, Injection, Round, TimedFault},
+    faults::{FaultKind, Injection, Round, TimedFault},
     production::{
         Fencing, GETS_ANSWER, HAS_ALL_VOTES, IS_HEALTHY, POLL_INTERVAL, RECOVERY_MAX, SLOW_STOP,
-        Testbed, Violation,
+        Testbed, Violation, disk::GAP_MAX,
     },
 };
 
@@ -41,13 +42,20 @@ impl<'a> Play<'a> {
             moved.map_err(|violation| format!("before the round: {violation}"))?;
         }
         let earlier_writers = self.testbed.disk.writers().len() - 1;
+        let earlier_downtime = self.testbed.disk.downtime();
+        let earlier_views = self.views();
+        let actions = self.testbed.machines.shared().join("actions");
+        fs::write(&actions, "").expect("write a file");
 
         self.testbed.set_stop_time(SLOW_STOP);
         let start = SystemTime::now();
         self.inject(&round.faults);
-        let result = self.recover(&AllowedLoss::of(self.testbed.setup, &round.faults));
+        let result = self.settle(&round.faults, &earlier_views);
         self.testbed.set_stop_time(Duration::ZERO);
 
+        self.outcome.downtime = self.testbed.disk.downtime() - earlier_downtime;
+        self.outcome.has_resource_action = !fs::read(actions).expect("read a file").is_empty()
+            || self.testbed.disk.writers().len() > earlier_writers + 1;
         for fault in &round.faults.0 {
             if fault.kind == FaultKind::PowerLoss {
                 self.outcome.lost.remove(&fault.node);
@@ -65,6 +73,32 @@ impl<'a> Play<'a> {
             self.outcome.overlap = Some(overlap);
         }
         Ok(())
+    }
+
+    /// Waits until the cluster is healthy, and no reset can follow.
+    fn settle(&mut self, faults: &Round, earlier_views: &[String]) -> Result<(), String> {
+        let setup = self.testbed.setup;
+        let allowed = AllowedLoss::of(setup, faults);
+        self.recover(&allowed)?;
+        self.outcome.has_new_view = self.views() != earlier_views;
+        let may_count_down = self.outcome.has_new_view && setup.fencing != Fencing::Power;
+        if may_count_down && self.outcome.lost.is_empty() {
+            // Only time shows that no countdown of sbd is running.
+            self.watch(setup.reset_max());
+            self.recover(&allowed)?;
+        }
+        Ok(())
+    }
+
+    /// A text for each node, which changes with its ring and whenever it loses quorum.
+    fn views(&self) -> Vec<String> {
+        let script = "corosync-quorumtool -si | grep 'Ring ID'; \
+                      journalctl --boot --unit corosync | grep -c 'quorum lost: '";
+        let view = |&node: &NodeNumber| {
+            let output = self.testbed.machines.command(node, script).output();
+            String::from_utf8_lossy(&output.expect("run nsenter").stdout).into_owned()
+        };
+        self.testbed.nodes.iter().map(view).collect()
     }
 
     /// When a machine's controller first logged such an event of quorum `after` a time, in a view
@@ -108,13 +142,7 @@ impl<'a> Play<'a> {
                 });
             }
         }
-        let target = FaultTarget {
-            nodes: setup.node_count(),
-            application: "pacemaker",
-            workload: None,
-            restores_power: false,
-        };
-        let mut injection = Injection::new(&Round(faults), target);
+        let mut injection = Injection::new(&Round(faults), self.testbed.fault_target());
         while let Some(time) = injection.time_to_step() {
             self.watch(time);
             injection.step(&mut self.testbed.machines);
@@ -184,7 +212,7 @@ impl<'a> Play<'a> {
 
     fn check_writer(&self) -> Result<(), String> {
         let silence = self.testbed.writer().last_write.elapsed();
-        if silence.is_ok_and(|silence| silence > Duration::from_secs(1)) {
+        if silence.is_ok_and(|silence| silence > GAP_MAX) {
             return Err("the resource does not write".to_owned());
         }
         Ok(())
@@ -246,7 +274,7 @@ impl<'a> Play<'a> {
 
     fn node_of(&self, machine: NodeNumber) -> NodeNumber {
         let nodes = self.testbed.setup.node_count();
-        (machine + nodes - self.outcome.controller) % nodes + 1
+        node_of(machine, self.outcome.controller, nodes)
     }
 }
 

@@ -149,7 +149,7 @@ fn interrupts(span: &FaultSpan, write: &AcknowledgedWrite) -> bool {
 }
 
 fn is_away(span: &FaultSpan, write: &AcknowledgedWrite) -> bool {
-    span.fault.kind != FaultKind::Loss
+    !matches!(span.fault.kind, FaultKind::Loss(_))
         && span.start_ns < write.start_ns
         && write.end_ns < span.end_ns
 }

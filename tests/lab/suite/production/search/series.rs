@@ -1,0 +1,144 @@
+//! Rounds in one kind of cluster, with their log and their verdict.
+
+use std::{env, str::FromStr, time::Instant};
+
+use lab::{
+    Flavour,
+    production::search::{Breach, ClusterKind, Excuse, FencingSearch, PlacedRound, RoundOutcome},
+};
+
+use crate::rounds::{self, command_for, time_of_day};
+
+/// Plays and reports rounds.
+pub(super) struct RoundSeries {
+    pub(super) kind: ClusterKind,
+    /// `None` until a round needs it, and again after it has not recovered.
+    cluster: Option<FencingSearch>,
+    pub(super) played: Vec<PlayedRound>,
+}
+
+pub(super) struct PlayedRound {
+    pub(super) round: PlacedRound,
+    pub(super) outcome: RoundOutcome,
+    pub(super) breaches: Vec<Breach>,
+    excuse: Option<Excuse>,
+}
+
+impl RoundSeries {
+    pub(super) fn new(kind: ClusterKind) -> Self {
+        Self {
+            kind,
+            cluster: None,
+            played: Vec::new(),
+        }
+    }
+
+    pub(super) fn cluster(&mut self) -> &mut FencingSearch {
+        self.cluster
+            .get_or_insert_with(|| FencingSearch::start(self.kind.setup()))
+    }
+
+    pub(super) fn run(&mut self, round: PlacedRound) -> RoundOutcome {
+        let kind = self.kind;
+        let cluster = self.cluster();
+        let time = time_of_day();
+        let start = Instant::now();
+        let outcome = cluster.run(&round);
+        let seconds = start.elapsed().as_secs();
+        let breaches = outcome.breaches(kind.setup(), &round.faults);
+        let excuse = outcome.excuse(kind.setup(), &round.faults);
+
+        let case = format!("{kind} {round}");
+        let line = format!("{time} {case:64} {seconds:3} s, {outcome}");
+        match excuse {
+            _ if !breaches.is_empty() => log(&format!("{line}: BROKEN {breaches:?}")),
+            Some(excuse) => log(&format!("{line}: EXCUSED ({excuse:?})")),
+            None => log(&format!("{line}: ok")),
+        }
+        if !breaches.is_empty() || excuse.is_some() {
+            log(&format!("    repeat: {}", repeat_command(&case)));
+            let suffix = format!(".{}", time.replace(':', ""));
+            cluster.testbed.machines.keep_logs(&suffix);
+        }
+        if outcome.stuck.is_some() {
+            self.cluster = None;
+        }
+        self.played.push(PlayedRound {
+            round,
+            outcome: outcome.clone(),
+            breaches,
+            excuse,
+        });
+        outcome
+    }
+
+    /// Stops the cluster. Its journals are kept if it has lost a node, to explain a comparison.
+    pub(super) fn finish(&mut self) {
+        if self.played.is_empty() {
+            return;
+        }
+        let kind = self.kind;
+        let costly = self.count(|it| !it.outcome.lost.is_empty());
+        if let Some(mut cluster) = self.cluster.take() {
+            // After the other rounds, the next one would notice a late reset.
+            if kind.flavour == Flavour::Ours {
+                let result = cluster.testbed.outlast_watchdog();
+                result.unwrap_or_else(|violation| panic!("{kind}: in the end, {violation}"));
+            }
+            if costly > 0 {
+                let suffix = format!(".{kind}").replace(' ', "-");
+                cluster.testbed.machines.keep_logs(&suffix);
+            }
+        }
+        let with = |breach| self.count(|it| it.breaches.contains(&breach));
+        log(&format!(
+            "{kind}: {} rounds, {costly} cost a node, {} a healthy one, {} with two writers, \
+             {} without recovery, {} excused",
+            self.played.len(),
+            with(Breach::HealthyNodeLost),
+            with(Breach::TwoWriters),
+            with(Breach::NoRecovery),
+            self.count(|it| it.excuse.is_some()),
+        ));
+    }
+
+    pub(super) fn count(&self, condition: impl Fn(&PlayedRound) -> bool) -> usize {
+        self.played.iter().filter(|it| condition(it)).count()
+    }
+}
+
+pub(super) fn play(cluster: &str, rounds: &[&str]) -> RoundSeries {
+    let mut series = RoundSeries::new(parse(cluster));
+    for round in rounds {
+        series.run(parse(round));
+    }
+    series.finish();
+    series
+}
+
+pub(super) fn assert_kept(all: &[RoundSeries]) {
+    let mut failures = Vec::new();
+    for series in all.iter().filter(|it| it.kind.flavour == Flavour::Ours) {
+        for played in series.played.iter().filter(|it| !it.breaches.is_empty()) {
+            let command = repeat_command(&format!("{} {}", series.kind, played.round));
+            failures.push(format!("{:?}; repeat: {command}", played.breaches));
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+fn repeat_command(case: &str) -> String {
+    // `tests/debian13` sets it.
+    let is_debian13 = env::var_os("DEBIAN13").is_some();
+    command_for(if is_debian13 { "debian13" } else { STAGE }, case)
+}
+
+pub(super) fn log(line: &str) {
+    rounds::log(STAGE, line);
+}
+
+pub(super) fn parse<T: FromStr<Err = String>>(text: &str) -> T {
+    text.parse().unwrap_or_else(|error| panic!("{error}"))
+}
+
+const STAGE: &str = "pacemaker";
