@@ -147,6 +147,32 @@ impl Round {
         Self((1..=nodes).map(freeze).collect())
     }
 
+    /// Draws one everyday fault, of which the node would recover if it were not fenced.
+    ///
+    /// `docs/reference/short-faults.md` publishes this distribution with its results. It does not
+    /// depend on any timeout, so that it favours no daemon. A change makes those results void.
+    #[must_use]
+    pub fn draw_everyday(seed: u64, nodes: NodeNumber) -> Self {
+        let mut rng = Rng::with_seed(seed);
+        let node = rng.u8(1..=nodes);
+        let (kind, length) = match rng.u8(..8) {
+            0 => (FaultKind::Stall, draw_seconds(&mut rng, 1.0, 20.0)),
+            1 => (FaultKind::Freeze, draw_seconds(&mut rng, 1.0, 20.0)),
+            2 => (FaultKind::Cut, draw_seconds(&mut rng, 1.0, 20.0)),
+            3 => (FaultKind::DeadSwitch, draw_seconds(&mut rng, 1.0, 20.0)),
+            4 | 5 => {
+                let kind = FaultKind::Loss(rng.u8(1..=50));
+                (kind, draw_seconds(&mut rng, 5.0, 30.0))
+            }
+            _ => {
+                let down = draw_seconds(&mut rng, 0.5, 10.0);
+                let up = draw_seconds(&mut rng, 0.5, 5.0);
+                return Self::flapping(node, rng.u32(2..=5), down, up);
+            }
+        };
+        Self::single(kind, node, length)
+    }
+
     /// One fault, which begins at once.
     #[must_use]
     pub fn single(kind: FaultKind, node: NodeNumber, length: Duration) -> Self {
@@ -241,6 +267,12 @@ fn draw_length(rng: &mut Rng, timeouts: &[Duration]) -> Duration {
         let timeout = rng.choice(timeouts).expect("there is a timeout");
         timeout.mul_f64(0.85 + 0.45 * rng.f64())
     }
+}
+
+/// Log-uniform: a length is as likely to be between 1 and 2 s as between 10 and 20 s.
+fn draw_seconds(rng: &mut Rng, least: f64, most: f64) -> Duration {
+    let seconds = least * (most / least).powf(rng.f64());
+    in_tenths(Duration::from_secs_f64(seconds))
 }
 
 /// Rounds down, so that the text form is short and exact.
@@ -340,6 +372,14 @@ mod tests {
                 assert!(pair[1].start < pair[0].start + pair[0].length, "{round}");
             }
             round.draw_pacemaker_crashes(seed);
+            assert_eq!(round.to_string().parse(), Ok(round));
+        }
+    }
+
+    #[test]
+    fn an_everyday_round_is_repeated_by_its_text() {
+        for seed in 0..1000 {
+            let round = Round::draw_everyday(seed, 3);
             assert_eq!(round.to_string().parse(), Ok(round));
         }
     }

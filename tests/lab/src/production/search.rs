@@ -123,6 +123,19 @@ impl FencingSearch {
     }
 }
 
+impl PlacedRound {
+    /// An [everyday fault](Round::draw_everyday), with the resource on any node. A seed gives the
+    /// same round in all clusters of one size.
+    #[must_use]
+    pub fn draw_everyday(seed: u64, setup: Setup) -> Self {
+        let mut rng = Rng::with_seed(seed);
+        Self {
+            writer: rng.u8(1..=setup.node_count()),
+            faults: Round::draw_everyday(rng.u64(..), setup.node_count()),
+        }
+    }
+}
+
 /// The number that a machine has in a [`PlacedRound`].
 fn node_of(machine: NodeNumber, controller: NodeNumber, nodes: NodeNumber) -> NodeNumber {
     (machine + nodes - controller) % nodes + 1

@@ -2,8 +2,9 @@
 //!
 //! Without `FULL`, this is a short sample of the fixed rounds. `FROM` and `SEEDS` select the random
 //! rounds of each cluster. `FENCED` has a cluster and rounds to repeat, and `FENCED_ROUNDS` says how
-//! often. It can also be `sweep`. Debian's corosync is only measured.
+//! often. It can also be `sweep` or `everyday`. Debian's corosync is only measured.
 
+mod everyday;
 mod series;
 mod sweep;
 
@@ -30,6 +31,7 @@ use crate::rounds::{DISKS, setting};
 pub(super) fn tests() -> Vec<Test> {
     match env::var("FENCED").as_deref() {
         Ok("sweep") => [sweep::of_this_daemon(), sweep::of_corosync()].concat(),
+        Ok("everyday") => everyday::tests(),
         Ok(_) => system_tests![[MACHINES, DISKS] the_given_rounds_break_no_promise],
         Err(_) if env::var_os("FULL").is_none() => sample(),
         Err(_) => [sweep::of_this_daemon(), searches(), aimed(), sample()].concat(),
