@@ -81,14 +81,7 @@ fn main() -> ExitCode {
 
 /// Returns the output.
 fn run(command: Command, store: Store) -> Result<String, String> {
-    let failed = |error: io::Error| {
-        let hint = if error.kind() == io::ErrorKind::PermissionDenied {
-            "; run this as root"
-        } else {
-            ""
-        };
-        format!("cannot use {}: {error}{hint}", store.0.display())
-    };
+    let failed = |error| store.explain(&error);
     let row = |it: &Invitation| format!("{}  {}\n", it.key.id(), it.cluster());
     match command {
         Command::Join => {
@@ -112,7 +105,8 @@ fn run(command: Command, store: Store) -> Result<String, String> {
                 );
             }
             if !store.is_served() {
-                text += "The service is not running: see `systemctl status corosync-arbiter`.\n";
+                text += "The service is not running: see `systemctl status corosync-arbiter`, or \
+                         run `corosync-arbiter serve`.\n";
             }
             Ok(text)
         }

@@ -61,9 +61,7 @@ pub(crate) fn run(store: Store, listen: Option<SocketAddr>) -> Result<Infallible
     let given: Result<Vec<_>, _> = text.split_whitespace().map(Invitation::from_text).collect();
     let given = given.map_err(|error| format!("{VARIABLE}: {error}"))?;
     let directory = store.0.display();
-    let lock = store
-        .lock()
-        .map_err(|error| format!("cannot use {directory}: {error}"))?;
+    let lock = store.lock().map_err(|error| store.explain(&error))?;
     let _lock =
         lock.ok_or_else(|| format!("another corosync-arbiter already serves {directory}"))?;
     let socket = match listen {

@@ -98,6 +98,15 @@ impl Store {
             .is_ok_and(|it| matches!(it.try_lock_shared(), Err(fs::TryLockError::WouldBlock)))
     }
 
+    /// The message for an error of the other methods.
+    pub(crate) fn explain(&self, error: &io::Error) -> String {
+        let hint = match error.kind() {
+            io::ErrorKind::PermissionDenied => "; run this as root, or choose a --state-dir",
+            _ => "",
+        };
+        format!("cannot use {}: {error}{hint}", self.0.display())
+    }
+
     fn open(&self) -> io::Result<File> {
         DirBuilder::new()
             .recursive(true)
