@@ -8,6 +8,7 @@ pub(crate) mod damping;
 mod failover;
 mod quorum;
 mod start;
+mod static_arbiter;
 
 pub(crate) fn tests() -> Vec<Test> {
     [
@@ -17,6 +18,7 @@ pub(crate) fn tests() -> Vec<Test> {
         failover::tests(),
         quorum::tests(),
         start::tests(),
+        static_arbiter::tests(),
     ]
     .concat()
 }
