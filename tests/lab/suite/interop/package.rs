@@ -232,6 +232,7 @@ fn the_rpm_package_shadows_corosync_and_leaves_out_what_selinux_refuses() {
     );
     machine
         .run("grep -P '^NoNewPrivs:\t0' /proc/$(systemctl show --property MainPID --value corosync)/status");
+    assert_eq!(machine.run(MOUNT_POINTS), MOUNT_POINTS_UNDER_SELINUX);
     machine.run(IS_INTACT);
 
     machine.run(&format!(
@@ -671,6 +672,19 @@ fn is_ours(version: &str) -> bool {
 /// documentation, and the machines have their own configuration.
 pub(super) const IS_INTACT: &str =
     "apt-get check && ! dpkg --verify corosync | grep -v -e ' c /etc/' -e '^missing */usr/share/'";
+
+/// The paths that the package's units mount on.
+const MOUNT_POINTS: &str = r"
+    grep -hE '^\w*(Paths|FileSystem)=' /usr/share/corosync-rs/corosync.service /usr/lib/systemd/system/corosync-*.service |
+        cut -d= -f2 | xargs -n 1 | sed 's/^-//; s/:ro$//; s/.*://' | LC_ALL=C sort | xargs";
+
+/// The policy of CentOS Stream 9 lets systemd mount on each of these. It allows almost any
+/// directory, but few other files: try a new path under that policy before you add it here.
+const MOUNT_POINTS_UNDER_SELINUX: &str = "/etc/corosync /etc/corosync/qdevice /etc/corosync/qnetd \
+    /etc/corosync/uidgid.d /etc/pacemaker /etc/ssh /etc/ssl/private /run /run/NetworkManager \
+    /run/connman /run/corosync/ipc /run/netconfig /run/resolvconf /run/systemd/journal \
+    /run/systemd/notify /run/systemd/resolve /var /var/lib/corosync-agent/status /var/lib/sss/mc \
+    /var/lib/sss/pipes /var/lib/sss/pipes/private /var/log/cluster /var/run/nscd /var/run/nslcd";
 
 const RPM: &[&str] = &["rpm"];
 const REPACK: &[&str] = &["dpkg-repack"];
