@@ -48,6 +48,10 @@ remedies! {
 
     /// The daemon is not running, and its file has no known error.
     StartDaemon "start_daemon" => "if it should be running, run `systemctl start corosync`"
+    /// The machine has no configuration.
+    CreateOrJoin "create_or_join" =>
+        "to create a cluster, run `corosyncctl init NAME ADDRESS`; to join one, run `corosyncctl \
+         node add NAME` on a member, and `corosync-rs join` here"
     /// The next start would run the other daemon.
     SelectDaemon "select_daemon" { name: &'static str } =>
         "to keep the present one, run `corosync-select {name}`"
@@ -222,6 +226,7 @@ impl RemedyKind {
         matches!(
             self,
             Self::StartDaemon
+                | Self::CreateOrJoin
                 | Self::SelectDaemon
                 | Self::StartQdevice
                 | Self::PanicWhenFenced

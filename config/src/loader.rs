@@ -154,7 +154,7 @@ fn unreadable(file_name: &str, error: &io::Error) -> Diagnostics {
     let start = Location::start_of(file_name);
     let hint = match error.kind() {
         io::ErrorKind::NotFound => {
-            "; start with a copy of corosync.toml.example, or use an existing corosync.conf"
+            "; `corosyncctl init` creates a cluster, and `corosync-rs join` joins one"
         }
         _ => "",
     };

@@ -62,6 +62,15 @@ pub(crate) fn no_daemon(
         found.add(Note, Cause::NoDaemon, [], text);
         return found.0;
     }
+    // A machine with events has lost its file, or keeps it elsewhere. On Proxmox, pmxcfs writes it.
+    let is_new = timeline.rows().next().is_none() && timeline.facts.proxmox.is_none();
+    if daemon.is_unconfigured && is_new {
+        let text = "the daemon is not running, and /etc/corosync describes no cluster";
+        found
+            .add(Critical, Cause::NoDaemon, [], text)
+            .propose(Remedy::CreateOrJoin);
+        return found.0;
+    }
     for error in &daemon.file_errors {
         if daemon.may_wait {
             let text = format!("a name or address is not available: {error}");

@@ -98,6 +98,8 @@ impl From<Members> for Facts {
 pub struct NoDaemon {
     /// The error, if the daemon runs and does not answer. `None`: nothing listens on its socket.
     pub error: Option<String>,
+    /// The machine has no configuration, or only the sample of Debian's corosync.
+    pub is_unconfigured: bool,
     /// The errors in this node's configuration, as `corosync -t` prints them.
     pub file_errors: Vec<String>,
     /// The configuration needs a name or an address that may still appear, so a daemon would wait

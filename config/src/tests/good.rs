@@ -439,7 +439,9 @@ fn a_file_that_cannot_be_read_is_a_problem_with_a_location() {
         "F:1:1: cannot read the configuration: it is not a regular file"
     );
     let missing = directory.path().join("none");
-    assert!(first_line(&missing).starts_with("F:1:1: cannot read the configuration: No such file"));
+    let line = first_line(&missing);
+    assert!(line.starts_with("F:1:1: cannot read the configuration: No such file"));
+    assert!(line.contains("`corosyncctl init`") && line.contains("`corosync-rs join`"));
 }
 
 #[test]

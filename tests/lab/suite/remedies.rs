@@ -26,6 +26,7 @@ fn test_of(kind: RemedyKind) -> &'static str {
         StartDaemon | SelectDaemon | StartQdevice => {
             name(&doctor::services_are_repaired_on_both_daemons)
         }
+        CreateOrJoin => name(&doctor::fresh_machines_become_a_cluster),
         ApplyFile | DistributeFile | RestartNode | RestartLoneDaemon | ReopenLog => {
             name(&doctor::files_are_repaired)
         }

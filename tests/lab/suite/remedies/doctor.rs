@@ -1,7 +1,12 @@
 //! The remedies that `doctor` proposes for services, files, keys and votes.
 
 use corosync_client::admin::Remedy;
-use lab::{Flavour, Network, NodeNumber, sandbox::Test, system_tests};
+use lab::{
+    Flavour, Network, NodeNumber,
+    containers::Containers,
+    sandbox::{Need::Machines, Test},
+    system_tests,
+};
 
 use super::{follow, site::Site};
 use crate::production::{
@@ -11,6 +16,7 @@ use crate::production::{
 
 pub(crate) fn tests() -> Vec<Test> {
     system_tests![
+        [Machines(&[])] fresh_machines_become_a_cluster,
         [MACHINES] services_are_repaired_on_both_daemons,
         [MACHINES] files_are_repaired,
         [MACHINES] keys_are_repaired,
@@ -22,6 +28,29 @@ pub(crate) fn tests() -> Vec<Test> {
 
 const ALL: &[NodeNumber] = &[1, 2, 3];
 const NEW_KEY: &str = "head -c 256 /dev/urandom >/etc/corosync/authkey";
+
+/// The first machine has only this daemon. On the second, Debian's corosync is still selected.
+pub(super) fn fresh_machines_become_a_cluster() {
+    let machines = Containers::boot(2, 1, &[]);
+    machines.run(1, "dpkg --purge --force-depends corosync");
+    machines.run_on(
+        &[1, 2],
+        "rm -f /etc/corosync/corosync.conf && dpkg --install /opt/ours.deb",
+    );
+    let doctor = |node| {
+        let report = machines.run(node, "! corosyncctl doctor");
+        assert_eq!(report.matches("critical").count(), 1, "{report}");
+        report
+    };
+    follow(Flavour::Ours, &doctor(1), &Remedy::CreateOrJoin, |_| {
+        machines.run(1, &format!("corosyncctl init shop {}", Network::address(1)))
+    });
+    follow(Flavour::Debian, &doctor(2), &Remedy::CreateOrJoin, |_| {
+        machines.run(1, "corosyncctl node add node2 >/shared/invitation");
+        machines.run(2, "corosync-rs join </shared/invitation")
+    });
+    machines.wait_ring(&[1, 2]);
+}
 
 pub(super) fn services_are_repaired_on_both_daemons() {
     for (daemon, name, other) in [

@@ -30,6 +30,9 @@ pub(super) fn reasons(daemon: &Daemon, error: &ClientError, is_original: bool) -
             ..NoDaemon::default()
         },
     };
+    reasons.is_unconfigured = daemon.is_the_systems()
+        && reasons.error.is_none()
+        && config::replace::is_vacant(Path::new(DIRECTORY));
     // Other users cannot read the key, and would report that as a fault.
     if daemon.is_the_systems() && rustix::process::geteuid().is_root() {
         let (file_errors, may_wait) = if is_original {
