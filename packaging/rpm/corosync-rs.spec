@@ -95,6 +95,7 @@ if [ "$1" -eq 0 ] && [ -d /run/systemd/system ]; then systemctl disable --now co
 %files
 %exclude /usr/sbin/corosync-arbiter
 %exclude /usr/share/man/man8/corosync-arbiter.8.gz
+/usr/bin/corosyncctl
 /usr/sbin/corosync*
 /usr/libexec/corosync-rs
 /usr/share/corosync-rs

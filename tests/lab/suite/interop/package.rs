@@ -49,6 +49,7 @@ fn only_a_selection_changes_the_daemon_and_corosyncs_files_survive_it() {
     machine
         .run("dpkg --listfiles corosync-rs | grep -qx /usr/share/doc/corosync-rs/migrating-from-corosync.md");
     machine.run(HAS_NO_DEAD_LINKS);
+    machine.run(USERS_FIND_THE_TOOL);
     assert_eq!(
         machine.daemon(),
         corosync,
@@ -223,6 +224,7 @@ fn the_rpm_package_shadows_corosync_and_leaves_out_what_selinux_refuses() {
     let force =
         machine.run("! rpm --force-debian --version >/dev/null 2>&1 || echo --force-debian");
     machine.run(&format!("rpm --install --nodeps {force} /opt/ours.rpm"));
+    machine.run(USERS_FIND_THE_TOOL);
     assert_eq!(machine.daemon(), corosync);
     machine.run("systemctl stop corosync && corosync-select corosync-rs && systemctl disable corosync && systemctl revert corosync");
     let ours = machine.start_daemon();
@@ -507,7 +509,7 @@ fn a_purge_of_the_only_daemon_leaves_the_key_and_nothing_else() {
     // Other packages depend on it, and would have to go first.
     machine.run("systemctl stop corosync && dpkg --purge --force-depends corosync-rs");
     let left = machine.run(
-        "find /etc /lib/systemd /usr/sbin /usr/libexec /var/lib /var/log -xdev -path /var/lib/dpkg -prune -o \
+        "find /etc /lib/systemd /usr/bin /usr/sbin /usr/libexec /var/lib /var/log -xdev -path /var/lib/dpkg -prune -o \
              -path '*corosync*' ! -path '*qdevice*' ! -path '*qnetd*' -print | sort",
     );
     assert_eq!(left, "/etc/corosync\n/etc/corosync/authkey");
@@ -541,7 +543,7 @@ fn the_arbiter_runs_without_privileges_keeps_its_clusters_and_is_purged() {
 fn an_rpm_package_has_the_binaries_units_and_manual_pages_of_the_debian_one() {
     let names = |list: &str, package: &Path| {
         let script = format!(
-            r"{list} | grep -E '/usr/(sbin|libexec/corosync-rs)/[a-z]|\.(service|mount|5|8)(\.gz)?$' | sed 's/.*\///; s/\.gz$//' | sort"
+            r"{list} | grep -E '/usr/(s?bin|libexec/corosync-rs)/[a-z]|\.(service|mount|5|8)(\.gz)?$' | sed 's/.*\///; s/\.gz$//' | sort"
         );
         let output = Command::new("sh")
             .args(["-c", &script, "sh"])
@@ -672,6 +674,10 @@ fn is_ours(version: &str) -> bool {
 /// documentation, and the machines have their own configuration.
 pub(super) const IS_INTACT: &str =
     "apt-get check && ! dpkg --verify corosync | grep -v -e ' c /etc/' -e '^missing */usr/share/'";
+
+/// With the path that Debian gives to an ordinary user.
+const USERS_FIND_THE_TOOL: &str = "setpriv --reuid nobody --regid nogroup --clear-groups \
+    env PATH=/usr/local/bin:/usr/bin:/bin corosyncctl --version";
 
 /// The paths that the package's units mount on.
 const MOUNT_POINTS: &str = r"
