@@ -1,6 +1,9 @@
 //! The state of each node over time: from its own events, or else as another node has seen it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use api::{Event, EventKind, NodeEvent};
 use diagnosis::{Diagnosis, Facts};
@@ -44,6 +47,13 @@ pub(super) struct Bar {
 struct Account {
     states: BTreeMap<i64, State>,
     rings: BTreeMap<i64, Vec<u32>>,
+    silences: Vec<Silence>,
+}
+
+/// A member did not answer. A node that has lost power stays a member until the timeout.
+struct Silence {
+    node: u32,
+    during: Range<i64>,
 }
 
 /// The bars of each node, from `begin` until the diagnosis was made.
@@ -58,11 +68,9 @@ pub(super) fn lanes(facts: &Facts, diagnosis: &Diagnosis, begin: i64) -> BTreeMa
         .iter()
         .map(|&node| (node, Account::of(node, facts, events)))
         .collect();
-    let changes = accounts
-        .values()
-        .flat_map(|account| account.states.keys().chain(account.rings.keys()));
+    let changes = accounts.values().flat_map(Account::changes);
     let times: BTreeSet<i64> = changes
-        .map(|&time| time.max(begin))
+        .map(|time| time.max(begin))
         .filter(|&time| time < diagnosis.now_ms)
         .collect();
     let lane = |&node: &u32| {
@@ -103,8 +111,13 @@ pub(super) fn lanes(facts: &Facts, diagnosis: &Diagnosis, begin: i64) -> BTreeMa
     nodes.iter().map(lane).collect()
 }
 
-/// A member has the quorum of its ring. Why a node is in no ring is for the diagnosis to say.
+/// A member that answers has the quorum of its ring. Why a node is in no ring is for the diagnosis
+/// to say.
 fn seen(node: u32, time: i64, accounts: &BTreeMap<u32, Account>, diagnosis: &Diagnosis) -> State {
+    let mut silences = accounts.values().flat_map(|account| &account.silences);
+    if silences.any(|it| it.node == node && it.during.contains(&time)) {
+        return State::Lost;
+    }
     let running = accounts.values().filter_map(|account| {
         let state = Some(account.state(time))
             .filter(|state| matches!(state, State::Quorate | State::NoQuorum))?;
@@ -158,6 +171,7 @@ impl Account {
             .or_else(|| now.map(|now| now.view.members.clone()));
         let mut states = BTreeMap::from([(i64::MIN, first)]);
         let mut rings = BTreeMap::from([(i64::MIN, members.unwrap_or_default())]);
+        let mut silences = Vec::new();
         let mut last = i64::MIN;
         for event in own {
             let state = match &event.what {
@@ -168,10 +182,9 @@ impl Account {
                             other.kind() == EventKind::Ring && other.what.nodes().contains(&node)
                         };
                         let mut losses = events.iter().filter(is_loss).map(time);
-                        match losses.find(|lost| (last..=time(event)).contains(lost)) {
-                            Some(lost) => states.insert(lost, State::Lost),
-                            None => states.insert(last, State::Unknown),
-                        };
+                        let lost = losses.find(|lost| (last..=time(event)).contains(lost));
+                        states.insert(last, State::Unknown);
+                        states.extend(lost.map(|lost| (lost, State::Lost)));
                     }
                     rings.insert(time(event), vec![node]);
                     Some(running(now.is_some_and(|now| now.quorum.is_none())))
@@ -184,12 +197,37 @@ impl Account {
                     rings.insert(time(event), members.clone());
                     None
                 }
+                // A node that was paused names itself.
+                NodeEvent::DeliveryStalled { lasted, silent, .. } if *silent != [node] => {
+                    let from = time(event).saturating_sub_unsigned(api::milliseconds(*lasted));
+                    silences.extend(silent.iter().map(|&node| Silence {
+                        node,
+                        during: from..time(event),
+                    }));
+                    None
+                }
                 _ => None,
             };
             last = time(event);
             states.extend(state.map(|state| (last, state)));
         }
-        Self { states, rings }
+        Self {
+            states,
+            rings,
+            silences,
+        }
+    }
+
+    fn changes(&self) -> impl Iterator<Item = i64> {
+        let silences = self
+            .silences
+            .iter()
+            .flat_map(|it| [it.during.start, it.during.end]);
+        self.states
+            .keys()
+            .chain(self.rings.keys())
+            .copied()
+            .chain(silences)
     }
 
     fn state(&self, time: i64) -> State {
@@ -215,6 +253,8 @@ fn time(event: &Event) -> i64 {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use corosync_client::admin::{Members, NodeState, Quorum, View};
 
     use super::{State::*, *};
@@ -283,6 +323,42 @@ mod tests {
         assert_eq!(
             [states(1, Vec::new()), states(3, Vec::new())],
             [[(0, Quorate)]; 2]
+        );
+    }
+
+    #[test]
+    fn a_node_has_no_bar_of_quorum_while_the_others_wait_for_it() {
+        let outage = |observer, dead| {
+            let ring = NodeEvent::Ring {
+                members: [1, 2, 3].into_iter().filter(|it| *it != dead).collect(),
+                joined: Vec::new(),
+                lost: vec![dead],
+                left: Vec::new(),
+                cause: None,
+                by: None,
+            };
+            let stall = NodeEvent::DeliveryStalled {
+                lasted: Duration::from_millis(410),
+                limit: Duration::from_millis(400),
+                silent: vec![dead],
+                has_ring_changed: true,
+            };
+            vec![event(observer, 500, ring), event(observer, 510, stall)]
+        };
+        let still_off = states(3, [outage(1, 3), outage(2, 3)].concat());
+        assert_eq!(still_off[..2], [(0, Quorate), (100, Lost)]);
+
+        let started = NodeEvent::Started {
+            version: String::new(),
+            previous: api::PreviousRun::Crashed,
+            last_seen_ms: None,
+        };
+        let mut back = vec![event(2, 0, NodeEvent::QuorumGained(Default::default()))];
+        back.extend(outage(1, 2));
+        back.push(event(2, 800, started));
+        assert_eq!(
+            states(2, back),
+            [(0, Quorate), (100, Lost), (800, NoQuorum)]
         );
     }
 
