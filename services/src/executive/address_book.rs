@@ -148,8 +148,8 @@ impl AddressBook {
         let lost = connected.difference(&kept).next()?;
         Some(format!(
             "every working link to node {lost} would be removed, or get another address or port: \
-             add a second link first, or stop the node whose address changes; see \"Change a \
-             node's address\" in /usr/share/doc/corosync-rs/operations.md"
+             add a second link first, or stop the node whose address or port changes; see \
+             \"Change a node's address\" in /usr/share/doc/corosync-rs/operations.md"
         ))
     }
 
