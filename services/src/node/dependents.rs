@@ -25,7 +25,7 @@ impl Default for Dependents {
     fn default() -> Self {
         Self {
             trackers: 0,
-            application: Box::<api::DlmUse>::default(),
+            application: Box::new(tests::NoObjections),
         }
     }
 }
@@ -38,5 +38,23 @@ impl Dependents {
         (self.trackers > 0)
             .then(|| TRACKED.to_owned())
             .or_else(|| self.application.to_stop())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug)]
+    pub(super) struct NoObjections;
+
+    impl Objections for NoObjections {
+        fn to_stop(&self) -> Option<String> {
+            None
+        }
+
+        fn to_move(&self, _: &Addresses, _: &Addresses) -> Option<String> {
+            None
+        }
     }
 }
