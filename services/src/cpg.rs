@@ -12,7 +12,7 @@
 //! fragment, which waits until that fragment is delivered.
 //!
 //! Behaviour towards clients is that of corosync 3.1 (cpg_overview(3) and the pages it names).
-//! `docs/reference/compatibility.md` lists the differences.
+//! `docs/reference/differences.md` lists the differences.
 
 mod connection;
 #[cfg(fuzzing)]

@@ -1,7 +1,7 @@
 //! Random calls through Debian's client libraries, with corosync as the oracle.
 //!
 //! Three processes on two nodes make the same calls on both daemons. Each result and each callback must
-//! be the same, unless `compatibility.md` lists the difference. `FROM` and `SEEDS` select the sequences.
+//! be the same, unless `differences.md` lists the difference. `FROM` and `SEEDS` select the sequences.
 
 mod accepted;
 mod backlog;

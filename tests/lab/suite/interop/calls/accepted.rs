@@ -1,4 +1,4 @@
-//! The table of differences in `compatibility.md`, as a judge.
+//! The table of differences in `differences.md`, as a judge.
 
 use std::fs;
 
@@ -86,5 +86,5 @@ impl Row {
 
 const PAGE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
-    "/../../docs/reference/compatibility.md"
+    "/../../docs/reference/differences.md"
 );
