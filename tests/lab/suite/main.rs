@@ -48,7 +48,7 @@ const SMOKE: &[&str] = &[
     "system::applications::clients::names_and_lists",
     "system::membership::cluster::",
     "system::applications::cmap::every_call_of_libcmap",
-    "system::monitoring::doctor::the_members",
+    "system::monitoring::doctor::the_members_and_what_they_send",
     "system::applications::evs::c_programs_on_three_nodes",
     "system::applications::evs::survivors",
     "system::applications::examples::the_example_of_each_service",
