@@ -54,9 +54,7 @@ pub fn run(mut tests: Vec<Test>, plan: Plan) -> ExitCode {
     tests.sort_by_key(|test| matches(plan.exclusive, test));
 
     let mut arguments = Arguments::from_args();
-    arguments
-        .test_threads
-        .get_or_insert(thread::available_parallelism().map_or(1, |cpus| 2 * cpus.get()));
+    arguments.test_threads.get_or_insert_with(default_threads);
     let sandbox = Sandbox::probe();
     if sandbox.is_ok() && !arguments.list {
         sandbox::build_workspace();
@@ -79,6 +77,14 @@ pub fn run(mut tests: Vec<Test>, plan: Plan) -> ExitCode {
         })
     };
     libtest_mimic::run(&arguments, tests.into_iter().map(trial).collect()).exit_code()
+}
+
+/// `RUST_TEST_THREADS` has the same meaning as for cargo's own test runner.
+fn default_threads() -> usize {
+    match env::var("RUST_TEST_THREADS") {
+        Ok(text) => text.parse().expect("RUST_TEST_THREADS is a number"),
+        Err(_) => thread::available_parallelism().map_or(1, |cpus| 2 * cpus.get()),
+    }
 }
 
 /// One test, as seen from outside its sandbox.
