@@ -270,6 +270,9 @@ impl Testbed {
             self.await_condition(node, HAS_ALL_VOTES)?;
         }
         self.await_condition(live[0], &format!("nodes={}; {IS_HEALTHY}", live.len()))?;
+        for &node in &live {
+            self.await_condition(node, FENCES_NOBODY)?;
+        }
         let now = SystemTime::now();
         self.wait("the resource writes", |testbed| {
             testbed
@@ -420,10 +423,17 @@ const HAS_ALL_VOTES: &str = r#"
     status=$(timeout 5 corosync-quorumtool -si) && ! echo "$status" | grep -E ' NR |NA,|,NV,|Qdevice \(votes [1-9]'
 "#;
 
+/// Whether no fencing is pending that this node has requested. If its fencer has died meanwhile, the
+/// other nodes go on listing the request as pending, although nothing will come of it.
+const FENCES_NOBODY: &str = r#"
+    status=$(timeout 5 crm_mon --one-shot --output-as=xml) &&
+    ! echo "$status" | grep "origin=\"$(uname -n)\"" | grep 'status="pending"'
+"#;
+
 /// Whether `$nodes` managed instances run, and the controller is idle.
 const IS_HEALTHY: &str = r#"
     status=$(timeout 5 crm_mon --one-shot --output-as=xml) &&
     [ $(echo "$status" | grep -c '<resource id="db".* active="true".* managed="true" failed="false"') = $nodes ] &&
-    ! echo "$status" | grep -e 'unclean="true"' -e 'pending="true"' -e 'status="pending"' &&
+    ! echo "$status" | grep -e 'unclean="true"' -e 'pending="true"' &&
     timeout 2 crmadmin --status $(echo "$status" | sed -n 's/.*<current_dc.* name="\([^"]*\)".*/\1/p') | grep S_IDLE
 "#;

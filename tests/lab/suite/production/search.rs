@@ -70,6 +70,7 @@ fn aimed() -> Vec<Test> {
         [MACHINES, DISKS] a_pacemaker_that_is_killed_and_restarted_gives_no_second_writer,
         [MACHINES, DISKS] a_controller_that_is_respawned_at_once_costs_no_node,
         [MACHINES, DISKS] a_controller_that_is_respawned_late_resets_its_node,
+        [MACHINES, DISKS] a_fencing_request_that_has_lost_its_fencer_delays_no_recovery,
         [MACHINES, DISKS] a_scheduler_that_crashes_on_the_configuration_resets_no_node,
         [MACHINES, DISKS] a_controller_that_dies_after_a_lease_gap_harms_no_other,
         [MACHINES, DISKS] without_fencing_a_restart_after_a_crash_gives_no_second_writer,
@@ -223,6 +224,12 @@ fn a_controller_that_is_respawned_late_resets_its_node() {
         assert!(overlap.length < Overlap::LENGTH_MAX, "{outcome}");
     }
     assert_kept(&[series]);
+}
+
+/// The DC's fencer dies while it waits for a reset. The third node keeps that request in its history.
+fn a_fencing_request_that_has_lost_its_fencer_delays_no_recovery() {
+    let round = "db:3 execd:3:6:0 fenced:1:0:2.9";
+    assert_kept(&[play("migrated sbd three", &[round])]);
 }
 
 /// Pacemaker 2.1.3 to 2.1.7 crash on a utilization that is no number. Each new DC gets the same input.

@@ -12,8 +12,8 @@ use crate::{
     NodeNumber,
     faults::{FaultKind, Injection, Round, TimedFault},
     production::{
-        Fencing, GETS_ANSWER, HAS_ALL_VOTES, IS_HEALTHY, POLL_INTERVAL, RECOVERY_MAX, SLOW_STOP,
-        Testbed, Violation, disk::GAP_MAX,
+        FENCES_NOBODY, Fencing, GETS_ANSWER, HAS_ALL_VOTES, IS_HEALTHY, POLL_INTERVAL,
+        RECOVERY_MAX, SLOW_STOP, Testbed, Violation, disk::GAP_MAX,
     },
 };
 
@@ -200,6 +200,7 @@ impl<'a> Play<'a> {
         let is_member = format!("{HAS_NO_JOBS} && {GETS_ANSWER} && {HAS_ALL_VOTES}");
         for &node in &live {
             self.check(node, &is_member, "it is not a member with all votes")?;
+            self.check(node, FENCES_NOBODY, "it is still fencing a node")?;
         }
         // A reset that sbd is about to carry out belongs to this round.
         self.watch(CHECK_INTERVAL);
