@@ -19,7 +19,7 @@ use fastrand::Rng;
 
 pub use self::{
     cluster::ClusterKind,
-    outcome::{Breach, Excuse, FaultCost, Overlap, RoundOutcome},
+    outcome::{Breach, Excuse, FaultCost, Overlap, PacemakerStall, RoundOutcome},
 };
 use self::{outcome::AllowedLoss, play::Play};
 use super::{Fencing, Setup, Testbed};

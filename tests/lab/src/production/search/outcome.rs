@@ -19,6 +19,8 @@ pub struct RoundOutcome {
     pub overlap: Option<Overlap>,
     /// Why the cluster needs an administrator.
     pub stuck: Option<String>,
+    /// `Some` if it is stuck, and a node's Pacemaker is in one of these states.
+    pub stall: Option<PacemakerStall>,
     /// From the writer's last write to the first one of its successor, if it got one.
     pub margin: Option<Duration>,
     /// The sum of the gaps of more than a second in which no node wrote.
@@ -66,7 +68,17 @@ impl Overlap {
     pub const LENGTH_MAX: Duration = Duration::from_secs(5);
 }
 
-/// Why the guarantee does not cover an [`Overlap`]. Only diskless sbd has such limits.
+/// A state that Pacemaker does not leave by itself. `docs/reference/upstream.md` describes each, and
+/// how it occurs with corosync.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum PacemakerStall {
+    /// After a crash of the CIB manager, `pacemakerd` has not respawned all of its children.
+    NotRespawned,
+    /// The controller has lost an election to a node that it was fencing.
+    ReleasingDc,
+}
+
+/// Why the guarantee does not cover a round. Only diskless sbd has limits that allow an [`Overlap`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Excuse {
     /// Two halves had quorum in turn. That ended sbd's countdown, but not the other half's wait.
@@ -74,6 +86,8 @@ pub enum Excuse {
     /// One of Pacemaker's daemons has crashed on the old writer's node. If the others take that for
     /// a failure of the node, sbd there need not notice it.
     InsidePacemaker,
+    /// The cluster has not recovered. This never excuses two writers.
+    Stall(PacemakerStall),
 }
 
 /// A promise that a round has broken.
@@ -108,21 +122,36 @@ impl RoundOutcome {
             AllowedLoss::All => true,
         };
         let mut breaches = Vec::new();
-        if self.overlap.is_some() && self.excuse(setup, faults).is_none() {
+        if self.overlap.is_some() && self.excuse_for_overlap(setup, faults).is_none() {
             breaches.push(Breach::TwoWriters);
         }
         if !is_loss_allowed {
             breaches.push(Breach::HealthyNodeLost);
         }
-        if self.stuck.is_some() {
+        if self.stuck.is_some() && self.excuse_for_stall(faults).is_none() {
             breaches.push(Breach::NoRecovery);
         }
         breaches
     }
 
-    /// `None` unless there were two writers beyond the guarantee.
+    /// `None` unless there were two writers, or there was no recovery, beyond the guarantee.
     #[must_use]
     pub fn excuse(&self, setup: Setup, faults: &Round) -> Option<Excuse> {
+        self.excuse_for_overlap(setup, faults)
+            .or_else(|| self.excuse_for_stall(faults))
+    }
+
+    fn excuse_for_stall(&self, faults: &Round) -> Option<Excuse> {
+        let stall = self.stall?;
+        // Without that crash, a missing child would more likely be the daemon's fault.
+        let kills_cib = |it: &TimedFault| it.kind == FaultKind::ChildCrash("pacemaker-based");
+        if stall == PacemakerStall::NotRespawned && !faults.0.iter().any(kills_cib) {
+            return None;
+        }
+        Some(Excuse::Stall(stall))
+    }
+
+    fn excuse_for_overlap(&self, setup: Setup, faults: &Round) -> Option<Excuse> {
         let overlap = self.overlap?;
         if setup.fencing != Fencing::DisklessSbd {
             return None;
@@ -276,6 +305,29 @@ mod tests {
             };
             let found = outcome.excuse(setup(cluster), &faults.parse().unwrap());
             assert_eq!(found, excuse, "{cluster} {faults}");
+        }
+    }
+
+    #[test]
+    fn a_stall_of_pacemaker_excuses_only_the_missing_recovery() {
+        use Breach::{NoRecovery, TwoWriters};
+        use PacemakerStall::{NotRespawned, ReleasingDc};
+        let overlap = Some(Overlap::default());
+        for (faults, stall, overlap, breaches) in [
+            ("based:1:0:0", Some(NotRespawned), None, &[][..]),
+            ("based:1:0:0", None, None, &[NoRecovery]),
+            ("crash:1:2:0", Some(NotRespawned), None, &[NoRecovery]),
+            ("switch:1:10:0", Some(ReleasingDc), None, &[]),
+            ("switch:1:10:0", Some(ReleasingDc), overlap, &[TwoWriters]),
+        ] {
+            let outcome = RoundOutcome {
+                stuck: Some("the resource does not write".to_owned()),
+                stall,
+                overlap,
+                ..RoundOutcome::default()
+            };
+            let found = outcome.breaches(setup("power two"), &faults.parse().unwrap());
+            assert_eq!(found, breaches, "{faults} {stall:?}");
         }
     }
 

@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use super::{Overlap, PlacedRound, RoundOutcome, node_of, outcome::AllowedLoss};
+use super::{Overlap, PacemakerStall, PlacedRound, RoundOutcome, node_of, outcome::AllowedLoss};
 use crate::{
     NodeNumber,
     faults::{FaultKind, Injection, Round, TimedFault},
@@ -171,9 +171,22 @@ impl<'a> Play<'a> {
                 continue;
             }
             if self.last_fault.elapsed() > RECOVERY_MAX {
-                return health;
+                return health.inspect_err(|_| self.outcome.stall = self.find_stall());
             }
         }
+    }
+
+    /// Only a node whose daemon answers counts, because Pacemaker rightly waits for any other.
+    fn find_stall(&mut self) -> Option<PacemakerStall> {
+        for node in self.testbed.live_nodes() {
+            for (script, stall) in STALLS {
+                let script = format!("{} && {script}", HAS_ALL_VOTES.trim_end());
+                if self.check(node, &script, "no stall").is_ok() {
+                    return Some(stall);
+                }
+            }
+        }
+        None
     }
 
     /// Whether to stop waiting for the survivors. A machine takes longer to boot than to be fenced.
@@ -288,3 +301,16 @@ const BOOTS_MAX: u32 = 3;
 
 /// Whether systemd has finished all stops and starts.
 const HAS_NO_JOBS: &str = "! systemctl list-jobs | grep -e corosync -e pacemaker";
+
+/// Each script succeeds on a node that has this stall.
+const STALLS: [(&str, PacemakerStall); 2] = [
+    (
+        "pidof pacemakerd && journalctl --boot --unit pacemaker | grep 'Not respawning' && \
+         ! { pidof pacemaker-attrd && pidof pacemaker-controld && pidof pacemaker-fenced; }",
+        PacemakerStall::NotRespawned,
+    ),
+    (
+        "timeout 5 crmadmin --status $(uname -n) | grep S_RELEASE_DC",
+        PacemakerStall::ReleasingDc,
+    ),
+];
