@@ -186,10 +186,13 @@ impl Page<'_> {
             now_ms,
             ..
         } = self.diagnosis;
+        // A stall that has not ended has no event yet.
+        let stalled_until = self.facts.members.local.ring.stalled_ms.map(|_| *now_ms);
         let times = events
             .iter()
             .map(|event| event.time_ms.cast_signed())
-            .chain(incidents.iter().map(|it| it.start_ms));
+            .chain(incidents.iter().map(|it| it.start_ms))
+            .chain(stalled_until);
         let (first, last) = times
             .clone()
             .min()

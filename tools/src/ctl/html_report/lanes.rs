@@ -66,7 +66,7 @@ pub(super) fn lanes(facts: &Facts, diagnosis: &Diagnosis, begin: i64) -> BTreeMa
     let nodes: BTreeSet<u32> = named.chain(configured).copied().collect();
     let accounts: BTreeMap<u32, Account> = nodes
         .iter()
-        .map(|&node| (node, Account::of(node, facts, events)))
+        .map(|&node| (node, Account::of(node, facts, diagnosis)))
         .collect();
     let changes = accounts.values().flat_map(Account::changes);
     let times: BTreeSet<i64> = changes
@@ -142,7 +142,8 @@ fn seen(node: u32, time: i64, accounts: &BTreeMap<u32, Account>, diagnosis: &Dia
 }
 
 impl Account {
-    fn of(node: u32, facts: &Facts, events: &[Event]) -> Self {
+    fn of(node: u32, facts: &Facts, diagnosis: &Diagnosis) -> Self {
+        let events = &diagnosis.events;
         let own: Vec<&Event> = events.iter().filter(|event| event.node == node).collect();
         let now = facts
             .members
@@ -211,11 +212,19 @@ impl Account {
             last = time(event);
             states.extend(state.map(|state| (last, state)));
         }
-        Self {
+        let mut account = Self {
             states,
             rings,
             silences,
+        };
+        // A stall is recorded only at its end. Until then, this node is no witness for the others.
+        if let Some(stalled_ms) = now.and_then(|now| now.ring.stalled_ms) {
+            let from = diagnosis.now_ms.saturating_sub_unsigned(stalled_ms);
+            if account.state(from) == State::Quorate {
+                account.states.insert(from, State::Stalled);
+            }
         }
+        account
     }
 
     fn changes(&self) -> impl Iterator<Item = i64> {
@@ -271,6 +280,10 @@ mod tests {
     /// The states of a node from 0 to 1,000. Nodes 1 and 2 have quorum at the end, and node 3 has
     /// no event log.
     fn states(node: u32, events: Vec<Event>) -> Vec<(i64, State)> {
+        states_with_ring(node, events, api::Ring::default())
+    }
+
+    fn states_with_ring(node: u32, events: Vec<Event>, ring: api::Ring) -> Vec<(i64, State)> {
         let view = View {
             is_quorate: true,
             ring: None,
@@ -282,6 +295,7 @@ mod tests {
         let state = NodeState {
             view,
             nodes,
+            ring,
             quorum: Some(Quorum::default()),
             ..NodeState::default()
         };
@@ -324,6 +338,17 @@ mod tests {
             [states(1, Vec::new()), states(3, Vec::new())],
             [[(0, Quorate)]; 2]
         );
+    }
+
+    #[test]
+    fn a_node_without_a_log_is_not_known_during_a_stall_that_has_not_ended() {
+        let ring = api::Ring {
+            stalled_ms: Some(300),
+            ..api::Ring::default()
+        };
+        let [own, silent] = [1, 3].map(|node| states_with_ring(node, Vec::new(), ring.clone()));
+        assert_eq!(own, [(0, Quorate), (700, Stalled)]);
+        assert_eq!(silent, [(0, Quorate), (700, Unknown)]);
     }
 
     #[test]
