@@ -105,8 +105,11 @@ fn run(command: Command, store: Store) -> Result<String, String> {
                 );
             }
             if !store.is_served() {
-                text += "The service is not running: see `systemctl status corosync-arbiter`, or \
-                         run `corosync-arbiter serve`.\n";
+                text += &format!(
+                    "The service is not running: see `systemctl status corosync-arbiter`, or run \
+                     `corosync-arbiter --state-dir {} serve`.\n",
+                    store.0.display()
+                );
             }
             Ok(text)
         }

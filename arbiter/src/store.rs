@@ -101,7 +101,7 @@ impl Store {
     /// The message for an error of the other methods.
     pub(crate) fn explain(&self, error: &io::Error) -> String {
         let hint = match error.kind() {
-            io::ErrorKind::PermissionDenied => "; run this as root, or choose a --state-dir",
+            io::ErrorKind::PermissionDenied => "; run this as root, or choose another --state-dir",
             _ => "",
         };
         format!("cannot use {}: {error}{hint}", self.0.display())
