@@ -5,7 +5,7 @@ use std::{cmp::Ordering, collections::BTreeSet, fmt, time::Duration};
 use crate::{
     NodeNumber,
     faults::{FaultKind, Round, STAGGER, TimedFault},
-    production::{Fencing, Setup, Topology},
+    production::{Fencing, SLOW_STOP, Setup, Topology},
 };
 
 /// What has happened in a round. Its text form is one line.
@@ -78,13 +78,14 @@ pub enum PacemakerStall {
     ReleasingDc,
 }
 
-/// Why the guarantee does not cover a round. Only diskless sbd has limits that allow an [`Overlap`].
+/// Why the guarantee does not cover a round.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Excuse {
-    /// Two halves had quorum in turn. That ended sbd's countdown, but not the other half's wait.
+    /// Two halves had quorum in turn. Under diskless sbd, that ended sbd's countdown, but not the other half's wait.
     QuorumInTurn,
     /// One of Pacemaker's daemons has crashed on the old writer's node. If the others take that for
-    /// a failure of the node, sbd there need not notice it.
+    /// a failure of the node, diskless sbd there need not notice it. During a stop of Pacemaker,
+    /// any fencing can fail.
     InsidePacemaker,
     /// The cluster has not recovered. This never excuses two writers.
     Stall(PacemakerStall),
@@ -153,6 +154,9 @@ impl RoundOutcome {
 
     fn excuse_for_overlap(&self, setup: Setup, faults: &Round) -> Option<Excuse> {
         let overlap = self.overlap?;
+        if kills_stopping_pacemaker(faults, overlap.old) {
+            return Some(Excuse::InsidePacemaker);
+        }
         if setup.fencing != Fencing::DisklessSbd {
             return None;
         }
@@ -228,6 +232,24 @@ impl AllowedLoss {
     }
 }
 
+/// The others then take the lost controller for one that has finished, and fence nobody.
+fn kills_stopping_pacemaker(round: &Round, node: NodeNumber) -> bool {
+    let faults = || round.0.iter().filter(|it| it.node == node);
+    let is_stopping_at = |time| {
+        faults().any(|it| {
+            matches!(it.kind, FaultKind::ApplicationRestart | FaultKind::Restart)
+                && (it.start..it.start + SLOW_STOP).contains(&time)
+        })
+    };
+    faults().any(|it| {
+        let is_kill = matches!(
+            it.kind,
+            FaultKind::ApplicationCrash | FaultKind::ChildCrash(_)
+        );
+        is_kill && is_stopping_at(it.start)
+    })
+}
+
 fn splits_in_halves(setup: Setup, fault: TimedFault) -> bool {
     match fault.kind {
         FaultKind::Split => setup.node_count().is_multiple_of(2),
@@ -285,8 +307,9 @@ mod tests {
     }
 
     #[test]
-    fn two_writers_are_excused_only_under_diskless_sbd_and_by_a_limit() {
+    fn two_writers_are_excused_only_by_a_limit_of_the_guarantee() {
         use Excuse::{InsidePacemaker, QuorumInTurn};
+        let during_stop = "app-restart:1:9:0 app-crash:1:9:8";
         for (cluster, faults, had_quorum_in_turn, excuse) in [
             ("sbd arbiter", "cut:1:9:0", true, Some(QuorumInTurn)),
             ("sbd arbiter", "cut:1:9:0", false, None),
@@ -294,6 +317,20 @@ mod tests {
             ("sbd three", "controld:1:3:0", false, Some(InsidePacemaker)),
             ("sbd three", "controld:2:3:0 cut:1:9:0", false, None),
             ("power three", "controld:1:3:0", false, None),
+            ("power three", during_stop, false, Some(InsidePacemaker)),
+            ("sbd three", "app-crash:1:9:0", false, None),
+            (
+                "sbd three",
+                "app-restart:2:9:0 app-crash:1:9:8",
+                false,
+                None,
+            ),
+            (
+                "sbd three",
+                "app-restart:1:30:0 app-crash:1:9:20",
+                false,
+                None,
+            ),
         ] {
             let outcome = RoundOutcome {
                 overlap: Some(Overlap {
