@@ -74,7 +74,7 @@ impl Overlap {
 pub enum PacemakerStall {
     /// After a crash of the CIB manager, `pacemakerd` has not respawned all of its children.
     NotRespawned,
-    /// The controller has lost an election to a node that it was fencing.
+    /// The controller has lost an election to a node that it was fencing, and waits for that node.
     ReleasingDc,
 }
 

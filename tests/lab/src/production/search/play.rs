@@ -310,7 +310,8 @@ const STALLS: [(&str, PacemakerStall); 2] = [
         PacemakerStall::NotRespawned,
     ),
     (
-        "timeout 5 crmadmin --status $(uname -n) | grep S_RELEASE_DC",
+        "timeout 5 crmadmin --status $(uname -n) | grep S_PENDING && \
+         journalctl --boot --unit pacemaker | grep 'State transition' | tail -n 1 | grep S_RELEASE_DC",
         PacemakerStall::ReleasingDc,
     ),
 ];
