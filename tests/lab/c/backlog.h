@@ -12,7 +12,8 @@
  *
  * It needs WORK_US for each message that it reads. Commands are lines on standard input: "go" starts the sending, and "end"
  * sends the message that ends the run. It prints "joined", "half" when half is sent, "sent" when all own messages are back,
- * "ended" when RECORD is complete, and "lost CALL ERROR" before it gives up. RECORD has a `struct head` for each message.
+ * "ended" when RECORD is complete, "disconnected" when its reading thread ends, and "lost CALL ERROR" before it gives up.
+ * RECORD has a `struct head` for each message.
  */
 #include <poll.h>
 #include <pthread.h>
@@ -119,6 +120,7 @@ static void *read_forever(void *unused)
 {
 	/* It ends only with an error, which the thread that sends must find out by itself. */
 	dispatch(CS_DISPATCH_BLOCKING);
+	say("disconnected");
 	return unused;
 }
 

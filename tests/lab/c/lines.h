@@ -30,10 +30,12 @@ static void say(const char *format, ...)
 {
 	va_list args;
 	va_start(args, format);
+	flockfile(stdout);
 	vprintf(format, args);
 	va_end(args);
 	putchar('\n');
 	fflush(stdout);
+	funlockfile(stdout);
 }
 
 /* Reads the available input. The rest of an incomplete line may follow later. */

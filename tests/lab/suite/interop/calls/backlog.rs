@@ -234,6 +234,21 @@ impl Bed {
         check(round, &orders);
     }
 
+    /// Plays a round whose messages exceed the limit. Returns how many members stay connected.
+    fn flood(&mut self, members: &[Member]) -> usize {
+        let mut running = self.join_all(Service::Cpg, members);
+        running.iter_mut().for_each(|it| it.program.say("go"));
+        running.retain_mut(|it| it.stays_until("sent"));
+        running[0].program.say("end");
+        running.retain_mut(|it| it.stays_until("ended"));
+        let orders = Vec::from_iter(running.iter_mut().map(Running::order));
+        assert!(orders.iter().all(|it| *it == orders[0]), "orders differ");
+        let own = |index| orders[0].iter().filter(|it| it.0 == index).count() as u64;
+        let complete = (0..).zip(members).filter(|(at, it)| own(*at) == it.count);
+        assert!(complete.count() >= running.len(), "messages are missing");
+        running.len()
+    }
+
     fn peak_memory(&mut self, node: NodeNumber) -> u64 {
         let pid = self.cluster.node_mut(node).daemon().pid();
         let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
@@ -246,6 +261,15 @@ impl Bed {
 impl Running {
     fn wait(&mut self, line: &str) {
         self.wait_until(line, |lines| lines.iter().any(|it| it == line));
+    }
+
+    /// Waits for this line, unless the daemon disconnects the member first.
+    fn stays_until(&mut self, line: &str) -> bool {
+        let is_gone = |it: &String| it == "disconnected" || it.starts_with("lost");
+        self.wait_until(line, |lines| {
+            lines.iter().any(|it| it == line || is_gone(it))
+        });
+        !self.program.history().iter().any(is_gone)
     }
 
     fn wait_until(&mut self, what: &str, is_there: impl Fn(&[String]) -> bool) {
@@ -401,18 +425,19 @@ fn flooding_senders_and_a_stopped_reader_stay_within_the_limit() {
         line.expect("it has a ring").to_owned()
     };
     let first_ring = ring(&bed);
-    let assert_within_limit = |bed: &mut Bed, case: &str| {
+    let assert_within_limit = |bed: &mut Bed, case: &str, shared_mib: u64| {
         let grown = (bed.peak_memory(1) - idle) / MIB;
         println!("{case}: the daemon has grown by {grown} MiB");
-        assert!(grown <= LIMIT / MIB + 32);
+        assert!(grown <= LIMIT / MIB + 32 + shared_mib);
         assert_eq!(ring(bed), first_ring);
     };
-    let senders = (0..36).map(|index| Member {
-        work_us: 500,
-        ..sender(1 + index % 3, "thread", 40, 50_000)
-    });
-    bed.play(&plain(senders));
-    assert_within_limit(&mut bed, "36 senders");
+    // It stays connected only because it is slowed down.
+    let alone = Member {
+        work_us: 2_000,
+        ..sender(1, "thread", 5_000, 100_000)
+    };
+    bed.play(&plain([alone]));
+    assert_within_limit(&mut bed, "one sender", 0);
 
     for bytes in [1_000, 70_000] {
         let flood = sender(2, "thread", (LIMIT + 8 * MIB) / bytes, bytes);
@@ -422,6 +447,16 @@ fn flooding_senders_and_a_stopped_reader_stay_within_the_limit() {
         running[1].wait("sent");
         // The daemon has disconnected the reader.
         running[1].wait("members 1");
-        assert_within_limit(&mut bed, &format!("a stopped reader, {bytes} bytes"));
+        assert_within_limit(&mut bed, &format!("a stopped reader, {bytes} bytes"), 0);
     }
+
+    let senders = (0..36).map(|index| Member {
+        work_us: 500,
+        ..sender(1 + index % 3, "thread", 40, 50_000)
+    });
+    // What they have sent before they are slowed down can reach the limit.
+    let connected = bed.flood(&Vec::from_iter(senders));
+    println!("{connected} of 36 senders have stayed connected");
+    // Each of the node's 12 clients also has a megabyte of shared memory for each direction.
+    assert_within_limit(&mut bed, "36 senders", 12 * 2);
 }
