@@ -76,6 +76,8 @@ pub enum PacemakerStall {
     NotRespawned,
     /// The controller has lost an election to a node that it was fencing, and waits for that node.
     ReleasingDc,
+    /// The controller has delayed the join of a node that it was fencing, and never completes it.
+    FinalizingJoin,
 }
 
 /// Why the guarantee does not cover a round.

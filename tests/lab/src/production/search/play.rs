@@ -303,7 +303,7 @@ const BOOTS_MAX: u32 = 3;
 const HAS_NO_JOBS: &str = "! systemctl list-jobs | grep -e corosync -e pacemaker";
 
 /// Each script succeeds on a node that has this stall.
-const STALLS: [(&str, PacemakerStall); 2] = [
+const STALLS: [(&str, PacemakerStall); 3] = [
     (
         "pidof pacemakerd && journalctl --boot --unit pacemaker | grep 'Not respawning' && \
          ! { pidof pacemaker-attrd && pidof pacemaker-controld && pidof pacemaker-fenced; }",
@@ -313,5 +313,10 @@ const STALLS: [(&str, PacemakerStall); 2] = [
         "timeout 5 crmadmin --status $(uname -n) | grep S_PENDING && \
          journalctl --boot --unit pacemaker | grep 'State transition' | tail -n 1 | grep S_RELEASE_DC",
         PacemakerStall::ReleasingDc,
+    ),
+    (
+        "timeout 5 crmadmin --status $(uname -n) | grep S_FINALIZE_JOIN && \
+         journalctl --boot --unit pacemaker | grep 'finalization while transition in progress'",
+        PacemakerStall::FinalizingJoin,
     ),
 ];
