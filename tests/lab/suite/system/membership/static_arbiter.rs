@@ -41,10 +41,12 @@ fn an_unprivileged_user_gives_a_pair_its_vote_from_an_empty_root() {
     let joined = run(root
         .arbiter(&pair.cluster, "join --state-dir /state")
         .stdin(fs::File::open(file).expect("open a file")));
-    assert!(joined.contains("corosync-arbiter serve"), "{joined}");
+    let serve = "--state-dir /state serve";
+    let hint = format!("`corosync-arbiter {serve}`");
+    assert!(joined.contains(&hint), "{joined}");
 
     let service = Process::start(
-        &mut root.arbiter(&pair.cluster, "serve --state-dir /state"),
+        &mut root.arbiter(&pair.cluster, serve),
         &sandbox::root().join("arbiter.log"),
     );
     pair.wait_votes(3);
