@@ -76,7 +76,7 @@ pub enum PacemakerStall {
     NotRespawned,
     /// The controller has lost an election to a node that it was fencing, and waits for that node.
     ReleasingDc,
-    /// The controller has delayed the join of a node that it was fencing, and never completes it.
+    /// The controller has delayed the join of a node that it was fencing, and has not completed it.
     FinalizingJoin,
 }
 
