@@ -228,6 +228,8 @@ mutants! {
     LeaseWithoutMargin,
     /// A quorum lease counts from the last visit of the token, not from the one before.
     LeaseFromLastVisit,
+    /// If the next ring is installed in the turn in which one ends, the lease counts from that turn.
+    LeaseFromRingEnd,
     /// In a sync, members that come from another ring renew the lease for the old view.
     StrangersBridgeLease,
     /// The wait for the lease of a lost node ignores the promises in the roll call.

@@ -8,7 +8,8 @@
 //! answered. It ends just before the others may give up the token. So it runs out while they wait
 //! for a silent node anyway, and does not slow a failover down.
 //!
-//! `docs/internals/quorum.md` has the state diagram.
+//! Invariant: a lease is extended only from a proven time, never from the time at which this node
+//! learns of something. `docs/internals/quorum.md` has the state diagram, and lists the proofs.
 
 mod bridge;
 mod holders;
@@ -38,6 +39,9 @@ pub struct QuorumLease {
     arbiters_until: Instant,
     /// The last visit of the token in the last ring that has ended.
     last_visit: Option<Instant>,
+    /// When the present ring was installed here. Its sync takes a rotation of the token after that,
+    /// so a verdict proves that all members were in the ring then.
+    installed: Instant,
 }
 
 /// Whether clients were told "quorate", and what keeps that true.
@@ -116,6 +120,7 @@ impl QuorumLease {
             length,
             arbiters_until: Instant::ZERO,
             last_visit: None,
+            installed: Instant::ZERO,
         }
     }
 
@@ -171,7 +176,8 @@ impl QuorumLease {
     }
 
     /// A ring is installed.
-    pub fn begin(&mut self) {
+    pub fn begin(&mut self, now: Instant) {
+        self.installed = now;
         self.ring = RingSupport::Nothing;
     }
 
@@ -214,7 +220,7 @@ impl QuorumLease {
         // A ring of one has a lease without an end. Give it one, or it would stay valid for as long
         // as the device takes to vote.
         if self.is_open_ended() {
-            self.extend_from(self.last_visit.unwrap_or(now));
+            self.extend_from(self.last_visit.unwrap_or(self.installed));
         }
         self.handle_timeout(now)
     }
@@ -224,8 +230,9 @@ impl QuorumLease {
         self.replace(Lease::NotHeld)
     }
 
-    /// The configuration is ending. If the ring came and went within one turn of the event loop,
-    /// its visits were never seen, and it counts as installed until now.
+    /// The configuration is ending. [`watch`](Self::watch) has not seen that if the next ring was
+    /// installed in the same turn of the event loop, as it is by a node that is alone and does not
+    /// wait for its disk. The token may have been lost long before.
     pub fn interrupt(&mut self, now: Instant) {
         self.end_ring(now, None);
     }
@@ -360,23 +367,28 @@ impl QuorumLease {
     }
 
     /// Records the end of the ring, after which only the roll call renews the lease. `visits` is
-    /// `None` if the ring was certainly installed until now.
+    /// `None` in a ring of one, and if they are not known.
     fn end_ring(&mut self, now: Instant, visits: Option<Visits>) {
         // Both `watch` and `interrupt` report the end. A second report must not extend the lease.
         if self.has_ring_ended() {
             return;
         }
-        let visits = visits.unwrap_or(Visits {
-            previous: now,
-            last: now,
-        });
-        self.last_visit = Some(visits.last);
+        // This bounds the leases of the other members, so in doubt it is late.
+        self.last_visit = Some(visits.map_or(now, |visits| visits.last));
         let token_renews = matches!(
             self.ring,
             RingSupport::Prolongs(Renewer::Token) | RingSupport::Grants(Renewer::Token)
         );
+        let mut proof = match visits {
+            Some(visits) => visits.previous,
+            None if self.lease == Lease::SingleNode => now,
+            None => self.installed,
+        };
+        if mutant!(LeaseFromRingEnd) {
+            proof = visits.map_or(now, |visits| visits.previous);
+        }
         if token_renews || self.is_open_ended() {
-            self.extend_from(visits.previous);
+            self.extend_from(proof);
         }
         self.ring = if self.is_backed() {
             RingSupport::RollCall

@@ -279,7 +279,7 @@ impl ViewGate {
             self.holders.assume(others, until);
         }
         self.state = GateState::Syncing(ring.id);
-        self.lease.begin();
+        self.lease.begin(now);
         self.holders
             .retire(now, self.this, &self.lease, ring.promised, ring.members)
     }

@@ -27,7 +27,8 @@ pub struct Views {
     pub ticks: u8,
     /// Hops of a token, and promises in a roll call.
     pub renewals: u8,
-    /// Restarts, members that lag in a sync, and rings that a member gives up without a next one.
+    /// Restarts, hung disks, members that lag in a sync, and rings that a member gives up without a
+    /// next one.
     pub faults: u8,
 }
 
@@ -62,6 +63,9 @@ enum Step {
         to: usize,
     },
     GiveUp(usize),
+    /// A node with a hung disk gives its ring up, and installs one of its own at once. The verdict
+    /// on that stays open, as while it waits for a quorum device.
+    SkipDisk(usize),
     /// Time passes until this node says that the leases are over. The message is delivered as
     /// safe, so no member can have installed another ring by then.
     EndWait(usize),
@@ -157,6 +161,11 @@ impl State {
             Step::GiveUp(node) => {
                 self.left.faults -= 1;
                 self.node(node).give_up(time);
+            }
+            Step::SkipDisk(node) => {
+                self.left.faults -= 1;
+                self.node(node).skip_disk(time);
+                self.form(&ALL[node..=node], Some(node));
             }
             Step::EndWait(node) => self.end_wait(node),
             Step::Restart(node, exit) => {
@@ -302,7 +311,9 @@ impl Model for Search {
                 steps.push(Step::EndWait(index));
             }
             if left.faults > 0 {
-                steps.extend(node.is_operational().then_some(Step::GiveUp(index)));
+                if node.is_operational() {
+                    steps.extend([Step::GiveUp(index), Step::SkipDisk(index)]);
+                }
                 steps.extend(
                     [Exit::PowerLoss, Exit::Crash, Exit::Stop]
                         .map(|exit| Step::Restart(index, exit)),

@@ -164,6 +164,7 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::AnyArbiterVotes => scenario!(only_the_arbiters_of_the_voter_set_count),
         M::LeaseWithoutMargin
         | M::LeaseFromLastVisit
+        | M::LeaseFromRingEnd
         | M::PromiseForgotten
         | M::RestartAssumesNoHolders
         | M::UnlistedHolderForgotten

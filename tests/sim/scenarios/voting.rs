@@ -2,4 +2,5 @@
 
 mod arbiter;
 mod availability;
+mod hung_disk;
 mod quorum;

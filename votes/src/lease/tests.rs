@@ -27,7 +27,7 @@ fn down(previous: u64, last: u64) -> RingWatch {
 
 fn begun() -> QuorumLease {
     let mut lease = QuorumLease::new(TOKEN * 2);
-    lease.begin();
+    lease.begin(at(0));
     lease
 }
 
@@ -76,7 +76,7 @@ fn the_lease_stays_while_a_quorum_device_may_still_vote() {
     for round in 0..2 {
         // A second ring that breaks without a verdict changes nothing.
         assert_eq!(lease.watch(at(300 + round), down(100, 200), None), None);
-        lease.begin();
+        lease.begin(at(300 + round));
         assert_eq!(lease.leave_open(at(1_200 + round)), None);
     }
     assert_eq!(lease.poll_timeout(), Some(at(15_100)));
@@ -105,7 +105,7 @@ fn a_majority_that_stays_together_keeps_its_lease_until_the_new_view_is_announce
         Duration::from_micros(1_931_250),
         "a lease and a 64th, from the last visit on"
     );
-    lease.begin();
+    lease.begin(at(400));
     assert_eq!(lease.watch(at(400), up(400, 400), None), None);
     assert_eq!(lease.prolong(at(400), Renewer::Token), None);
     for now in (500..2_200).step_by(100) {
@@ -128,7 +128,7 @@ fn a_lease_for_the_old_view_ends_with_that_of_the_new_ring() {
     // The members of the ring without this node wait only until this time.
     let mut lease = quorate();
     lease.watch(at(300), down(100, 200), None);
-    lease.begin();
+    lease.begin(at(400));
     lease.watch(at(400), up(400, 400), None);
     lease.prolong(at(400), Renewer::Token);
     assert_eq!(lease.watch(at(600), up(500, 600), None), None);
@@ -176,7 +176,7 @@ fn answers_to_a_roll_call_renew_the_lease_until_the_next_ring_begins() {
         with_margin(TOKEN),
         "this node has answered, too"
     );
-    lease.begin();
+    lease.begin(at(2_100));
     lease.watch(at(2_100), up(2_050, 2_100), None);
     assert_eq!(
         lease.watch(at(3_000), down(2_050, 2_100), Some(at(2_900))),
@@ -210,7 +210,7 @@ fn a_ring_of_one_needs_no_token() {
 fn a_verdict_that_stays_open_lets_the_lease_expire() {
     let mut lease = quorate();
     assert_eq!(lease.watch(at(300), down(100, 200), None), None);
-    lease.begin();
+    lease.begin(at(400));
     assert_eq!(lease.watch(at(400), up(400, 400), None), None);
     assert_eq!(lease.leave_open(at(400)), None);
     assert_eq!(lease.handle_timeout(at(2_100)), Some(LeaseEvent::Lost));
@@ -234,7 +234,7 @@ fn quorum_that_is_delivered_after_the_end_of_its_configuration_is_void() {
         "as if the old ring were still there"
     );
     lease.interrupt(at(400));
-    lease.begin();
+    lease.begin(at(400));
     assert_eq!(lease.watch(at(400), up(400, 400), None), None);
     assert!(!lease.is_valid(at(400)), "the new one has not been judged");
     assert_eq!(
@@ -248,16 +248,39 @@ fn quorum_that_is_delivered_after_the_end_of_its_configuration_is_void() {
 fn a_ring_that_came_and_went_between_two_looks_was_there() {
     let mut lease = quorate();
     assert_eq!(lease.watch(at(300), down(100, 200), None), None);
-    lease.begin();
+    lease.begin(at(900));
     lease.interrupt(at(900));
     assert_eq!(
         lease.remaining(at(900), TOKEN, None),
         with_margin(TOKEN),
         "its members may hold leases from here on"
     );
-    lease.begin();
+    lease.begin(at(900));
     assert_eq!(lease.watch(at(1_000), down(950, 980), None), None);
     assert_eq!(lease.remaining(at(980), TOKEN, None), with_margin(TOKEN));
+}
+
+#[test]
+fn a_ring_whose_end_was_not_watched_extends_the_lease_only_as_far_as_is_proven() {
+    let mut lease = quorate();
+    lease.interrupt(at(1_500));
+    assert_eq!(lease.poll_timeout(), Some(at(2_100)), "by the token");
+
+    // The node was paused with the verdict in its socket.
+    let mut lease = begun();
+    lease.grant(at(1_500), Renewer::Token);
+    lease.interrupt(at(1_500));
+    assert_eq!(lease.poll_timeout(), Some(at(2_000)), "by the sync");
+
+    let mut lease = begun();
+    lease.grant(at(0), Renewer::Token);
+    let alone = RingWatch {
+        operational: true,
+        visits: None,
+    };
+    lease.watch(at(0), alone, None);
+    lease.interrupt(at(1_500));
+    assert_eq!(lease.poll_timeout(), Some(at(3_500)), "by being alone");
 }
 
 #[test]

@@ -80,7 +80,7 @@ mod tests {
         let length = Duration::from_secs(3);
         let end = Instant::ZERO + length;
         let mut lease = QuorumLease::new(length);
-        lease.begin();
+        lease.begin(Instant::ZERO);
         lease.set_arbiters_until(end);
         lease.grant(Instant::ZERO, Renewer::Arbiters);
         let mut deadline = ViewDeadline::default();

@@ -203,6 +203,12 @@ impl Node {
         self.watch(time);
     }
 
+    /// Its disk hangs, so the next ring is installed before the lease has watched the end of this one.
+    pub(super) fn skip_disk(&mut self, time: Duration) {
+        self.phase = Phase::NoRing;
+        self.lease.interrupt(self.clock(time));
+    }
+
     pub(super) fn install(
         &mut self,
         time: Duration,
@@ -213,7 +219,7 @@ impl Node {
         let now = self.clock(time);
         self.give_up(time);
         self.bridge = LeaseBridge::next(self.bridge.take(), now, &self.lease, companions);
-        self.lease.begin();
+        self.lease.begin(now);
         let holders =
             self.holders
                 .retire(now, self.this.node, &self.lease, &self.promised, members);

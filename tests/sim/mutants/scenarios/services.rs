@@ -17,7 +17,7 @@ use super::ms;
 /// no such changes.
 pub(crate) fn only_companions_renew_a_lease_in_the_sync() {
     let mut lease = QuorumLease::new(ms(1_000));
-    lease.begin();
+    lease.begin(Instant::ZERO);
     lease.grant(Instant::ZERO, Renewer::Token);
     let bridge = LeaseBridge::next(None, Instant::ZERO, &lease, [1, 2].into());
     let bridge = bridge.expect("the ring has had quorum");
