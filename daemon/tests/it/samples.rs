@@ -1,6 +1,6 @@
 //! A daemon starts with the state directory of each earlier release.
 
-use std::{fs, io::Write as _, path::Path};
+use std::{collections::BTreeMap, fs, io::Write as _, path::Path};
 
 use corosync_client::admin::{self, EventKind, NodeState};
 use rustix::process::Signal;
@@ -80,11 +80,12 @@ fn state_directories_of_earlier_releases_are_used() {
         FILES,
         "each file needs a sample"
     );
-    let samples: Vec<_> = fresh
+    let samples: BTreeMap<_, _> = fresh
         .iter()
-        .map(|(name, content)| samples::files(&format!("state/{name}"), content))
+        .map(|(name, content)| (&name[..], samples::files(&format!("state/{name}"), content)))
         .collect();
-    for (release, _) in &samples[3] {
+    // Each release has this file.
+    for (release, _) in &samples["ringid_1"] {
         let release = release.parent().expect("a directory");
         let of_release = FILES
             .into_iter()

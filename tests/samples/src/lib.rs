@@ -1,9 +1,13 @@
 //! What earlier releases have written, and the checks that this build still reads it: the tests of
 //! `docs/reference/stability.md`.
 //!
-//! Each release has a directory in `releases`, which `tests/samples/record` fills once. A format's
-//! test is beside its decoder. It passes examples in the present encoding to one of the functions
-//! here, which compares them with the samples of all releases.
+//! Each release has a directory in `releases`, which never changes. Formats that no release has yet
+//! have their samples in `unreleased`. `tests/samples/record` fills both. A format's test is beside
+//! its decoder. It passes examples in the present encoding to one of the functions here, which
+//! compares them with all samples of that name.
+//!
+//! A new version of a format gets a new name. The test of the old name stays if this build still
+//! reads that version, and becomes a [`check_refused`] otherwise.
 
 use std::{
     collections::BTreeSet,
@@ -70,6 +74,24 @@ pub fn check_equal(name: &str, examples: impl IntoIterator<Item = impl AsRef<[u8
     check_bytes(name, &[], examples, |sample| Some(sample.to_vec()));
 }
 
+/// Checks a version of a binary format that this build no longer speaks. It must not take the
+/// released messages for those of its own version.
+///
+/// # Panics
+/// If a sample `is_read`, or no release has that name.
+pub fn check_refused(name: &str, is_read: impl Fn(&[u8]) -> bool) {
+    let paths = released(&format!("{name}.hex"));
+    assert!(!paths.is_empty(), "no release has samples of {name}");
+    for path in paths {
+        for line in fs::read_to_string(&path).expect("read a sample").lines() {
+            let sample = HEXLOWER
+                .decode(line.as_bytes())
+                .expect("a sample is hexadecimal");
+            assert!(!is_read(&sample), "{}: {line} is read", path.display());
+        }
+    }
+}
+
 /// Tries all values of one byte in each example. The padding is for a kind with more fields.
 fn kinds_without_example(
     at: usize,
@@ -109,35 +131,54 @@ pub fn check_words(name: &str, words: impl IntoIterator<Item = impl ToString>) {
     }
 }
 
-/// The path and the content of the sample with this relative path, for each release that has it.
-/// While a release is recorded, `example` becomes its sample first.
+/// The path and the content of the sample with this relative path, for each release that has it, or
+/// else of the unreleased one. While samples are recorded, `example` is written, and takes the place
+/// of the unreleased one.
 ///
 /// # Panics
-/// If this version was not recorded, or if recording would overwrite a sample.
+/// If there is no such sample, if this version was not recorded, or if a name is recorded twice.
 pub fn files(name: &str, example: &[u8]) -> Vec<(PathBuf, Vec<u8>)> {
-    let releases = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/releases"));
-    let this = releases.join(env!("CARGO_PKG_VERSION"));
-    assert!(
-        this.is_dir(),
-        "{} is missing: run tests/samples/record for each new version",
-        this.display()
-    );
-    if env::var_os("RECORD_SAMPLES").is_some() {
-        let path = this.join(name);
-        fs::create_dir_all(path.parent().expect("it is in a release")).expect("make a directory");
+    let unreleased = if let Some(directory) = env::var_os("RECORD_SAMPLES") {
+        let path = Path::new(&directory).join(name);
+        fs::create_dir_all(path.parent().expect("it is in a directory")).expect("make a directory");
         let written = File::create_new(&path).and_then(|mut file| file.write_all(example));
         written.unwrap_or_else(|error| panic!("cannot record {}: {error}", path.display()));
+        path
+    } else {
+        let this = Path::new(RELEASES).join(env!("CARGO_PKG_VERSION"));
+        assert!(
+            this.is_dir(),
+            "{} is missing: run `tests/samples/record --release` for each new version",
+            this.display()
+        );
+        Path::new(UNRELEASED).join(name)
+    };
+    let mut paths = released(name);
+    if paths.is_empty() {
+        assert!(
+            unreleased.exists(),
+            "{name} has no sample: run tests/samples/record"
+        );
+        paths.push(unreleased);
     }
-    let paths = fs::read_dir(releases)
-        .expect("list the releases")
-        .map(|entry| entry.expect("listed").path().join(name));
-    let mut paths: Vec<PathBuf> = paths.filter(|path| path.exists()).collect();
-    paths.sort();
     paths
         .into_iter()
         .map(|path| (path.clone(), fs::read(path).expect("read a sample")))
         .collect()
 }
+
+/// The paths of a sample in the releases that have it.
+fn released(name: &str) -> Vec<PathBuf> {
+    let paths = fs::read_dir(RELEASES)
+        .expect("list the releases")
+        .map(|entry| entry.expect("listed").path().join(name));
+    let mut paths: Vec<PathBuf> = paths.filter(|path| path.exists()).collect();
+    paths.sort();
+    paths
+}
+
+const RELEASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/releases");
+const UNRELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/unreleased");
 
 #[cfg(test)]
 mod tests {
@@ -148,5 +189,11 @@ mod tests {
         let recode =
             |bytes: &[u8]| matches!(bytes, [_, 1, ..] | [_, 9, _, _, ..]).then(|| bytes.to_vec());
         assert_eq!(kinds_without_example(1, &[vec![7, 1]], recode), [9].into());
+    }
+
+    #[test]
+    #[should_panic(expected = "is read")]
+    fn a_retired_version_that_is_still_read_is_found() {
+        check_refused("arbiter/claims", |bytes| bytes[0] == 1);
     }
 }
