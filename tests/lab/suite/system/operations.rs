@@ -7,6 +7,7 @@ mod cfg;
 pub(crate) mod changes;
 mod interrupted;
 pub(crate) mod nodes;
+mod releases;
 mod reload;
 pub(crate) mod upgrade;
 
@@ -17,6 +18,7 @@ pub(crate) fn tests() -> Vec<Test> {
         changes::tests(),
         interrupted::tests(),
         nodes::tests(),
+        releases::tests(),
         reload::tests(),
         upgrade::tests(),
     ]

@@ -1,0 +1,101 @@
+//! The upgrade of two nodes and their arbiter, in the order of the changelog.
+//!
+//! A node need not understand an arbiter of another release. So while one node restarts, the other
+//! one must have the release of the arbiter.
+
+use std::{
+    fs::{self, File},
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use lab::{
+    Cluster, HANG, Network, NodeNumber, Process, Spec,
+    arbiter::ctl,
+    eventually,
+    sandbox::{self, Need, Outcome, Test},
+    system_tests,
+};
+
+use super::{load::Load, with_last_release};
+
+pub(super) fn tests() -> Vec<Test> {
+    system_tests![[Need::Libquorum] one_node_then_the_arbiter_then_the_other_node_keeps_quorum]
+}
+
+fn one_node_then_the_arbiter_then_the_other_node_keeps_quorum() -> Outcome {
+    with_last_release(|spec| {
+        let daemon = spec.build.clone().expect("it is that of the last release");
+        let old_arbiter = daemon.with_file_name(ARBITER);
+        let mut load = Load::start(Cluster::start(Spec { nodes: 2, ..spec }));
+        invite(&load.cluster, &old_arbiter);
+        let arbiter = serve(&load.cluster, &old_arbiter);
+        await_vote(&mut load, 2, true);
+
+        load.upgrade(1);
+
+        // An arbiter that has just started only renews grants. Once node 1 has none, a vote shows
+        // that the arbiter makes new ones.
+        drop(arbiter);
+        await_vote(&mut load, 1, false);
+        let _arbiter = serve(&load.cluster, &sandbox::program(ARBITER));
+        await_vote(&mut load, 1, true);
+
+        load.upgrade(2);
+
+        // Node 2 has just been away, so it is the first that has to take over.
+        for (victim, survivor) in [(1, 2), (2, 1)] {
+            await_vote(&mut load, survivor, true);
+            load.crash(victim);
+        }
+        // With the arbiter's vote, one node is enough for quorum.
+        load.finish(1);
+    })
+}
+
+/// Adds an arbiter to the cluster, and lets `program` store its invitation.
+fn invite(cluster: &Cluster, program: &Path) {
+    let address = Network::outsider().to_string();
+    let invitation = sandbox::root().join("invitation");
+    fs::write(&invitation, ctl(cluster, 1, &["arbiter", "add", &address])).expect("write a file");
+    let input = File::open(invitation).expect("open a file");
+    sandbox::run(command(program, "join").stdin(input));
+}
+
+fn serve(cluster: &Cluster, program: &Path) -> Process {
+    let log = state_directory().with_extension("log");
+    let start = || Process::start(&mut command(program, "serve"), &log);
+    cluster.network().outside().enter(start)
+}
+
+fn command(program: &Path, name: &str) -> Command {
+    let mut command = Command::new(program);
+    command.arg(name).arg("--state-dir").arg(state_directory());
+    command
+}
+
+/// Both releases of the arbiter use it.
+fn state_directory() -> PathBuf {
+    sandbox::root().join("arbiter")
+}
+
+/// Waits until a node counts both nodes, with or without the vote of the arbiter.
+fn await_vote(load: &mut Load, node: NodeNumber, has_vote: bool) {
+    let watch = load.watch(node);
+    let is_counted = eventually(HANG, || {
+        let info = watch.info();
+        let is_cast = info.flags & DEVICE_CASTS_VOTE != 0;
+        (is_cast == has_vote && info.total == 2 + u32::from(has_vote)).then_some(())
+    });
+    assert!(
+        is_counted.is_some(),
+        "node {node}: {:?}\n{}",
+        watch.info(),
+        fs::read_to_string(state_directory().with_extension("log")).unwrap_or_default()
+    );
+}
+
+const ARBITER: &str = "corosync-arbiter";
+
+/// A flag of libvotequorum.
+const DEVICE_CASTS_VOTE: u32 = 256;
