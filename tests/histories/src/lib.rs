@@ -1,12 +1,17 @@
 //! What clients of a lock have seen, and stateright's verdict on it.
 //!
-//! The simulator and the lab record the same types. Times are nanoseconds on one clock.
+//! The simulator and the lab record the same types. Times are nanoseconds on one clock. Both also
+//! judge their random searches by a [`SearchTally`].
 
+mod tally;
 mod waiters;
 
 use stateright::semantics::{ConsistencyTester as _, LinearizabilityTester, SequentialSpec};
 
-pub use self::waiters::{QueuedClaim, WaiterOrder};
+pub use self::{
+    tally::{LimitedExcuse, SearchTally},
+    waiters::{QueuedClaim, WaiterOrder},
+};
 
 /// The time for which a client has believed that it holds the lock.
 #[derive(Clone, Copy, Debug)]
