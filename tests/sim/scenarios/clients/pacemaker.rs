@@ -2,8 +2,9 @@
 
 mod plans;
 
-use std::{collections::BTreeMap, env, panic};
+use std::{env, panic};
 
+use histories::SearchTally;
 use sim::pacemaker::{Excuse, Round};
 
 #[test]
@@ -97,32 +98,27 @@ fn quorum_in_turn_ends_the_countdown_but_not_the_wait() {
 /// `FROM` and `SEEDS` choose the rounds, and `FAULTS` replaces their faults.
 #[test]
 fn random() {
-    let number = |name| env::var(name).ok()?.parse::<u64>().ok();
-    let from = number("FROM").unwrap_or(0);
-    let seeds = number("SEEDS").unwrap_or(20);
+    let mut tally = SearchTally::from_env(20);
+    let faults = env::var("FAULTS").ok();
     let mut with_loss = 0;
-    let mut excused = BTreeMap::<_, Vec<u64>>::new();
-    let mut failed = Vec::new();
-    for seed in from..from + seeds {
-        let round = env::var("FAULTS")
-            .map_or_else(|_| Round::draw(seed), |it| Round::with_faults(seed, &it));
+    for seed in tally.seeds() {
+        let round = match &faults {
+            Some(faults) => Round::with_faults(seed, faults),
+            None => Round::draw(seed),
+        };
         match panic::catch_unwind(|| round.play()) {
             Ok(Ok(result)) => {
                 with_loss += usize::from(!result.lost.is_empty());
-                if let Some(excuse) = result.excuse {
-                    excused.entry(excuse).or_default().push(seed);
-                }
-                continue;
+                tally.pass(seed, result.excuse);
             }
-            Ok(Err(story)) => println!("{story}\n{round}"),
+            Ok(Err(story)) => {
+                println!("{story}\n{round}");
+                tally.fail(seed);
+            }
             // The simulator has printed the command.
-            Err(_) => {}
+            Err(_) => tally.fail(seed),
         }
-        failed.push(seed);
     }
-    println!(
-        "{seeds} rounds, {} failed, {with_loss} with a reset; excused: {excused:?}",
-        failed.len()
-    );
-    assert_eq!(failed, [0; 0], "seeds that fail");
+    println!("{with_loss} rounds with a reset\n{tally}");
+    assert!(tally.has_passed(), "{tally}");
 }

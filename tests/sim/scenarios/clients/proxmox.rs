@@ -5,8 +5,10 @@ mod plans;
 use std::{
     collections::{BTreeMap, BTreeSet},
     env, panic,
+    time::Duration,
 };
 
+use histories::SearchTally;
 use sim::proxmox::{Excuse, Load, Round};
 
 #[test]
@@ -95,12 +97,10 @@ fn the_database_with_more_writes_wins_even_if_they_have_failed() {
 
 #[test]
 fn a_hung_state_directory_delays_no_write() {
-    let gaps = |hung: &[usize]| {
-        let mut round = plans::steady(plans::THREE, "kill:3:4:0 cut:3:0.01:30");
-        round.hung_state_dirs = hung.to_vec();
-        plans::gaps(&round)
-    };
-    assert_eq!(gaps(&[0, 1, 2]), gaps(&[]));
+    let faults = "kill:3:4:0 cut:3:0.01:30";
+    let hung = format!("{faults} state:1:30.01:0 state:2:30.01:0 state:3:30.01:0");
+    let gaps = |faults| plans::gaps(&plans::steady(plans::THREE, faults));
+    assert_eq!(gaps(&hung), gaps(faults));
 }
 
 #[test]
@@ -175,37 +175,50 @@ fn the_group_is_counted_by_votes_and_with_the_arbiter() {
 /// `FROM` and `SEEDS` choose the rounds, and `FAULTS` replaces their faults.
 #[test]
 fn random() {
-    let number = |name| env::var(name).ok()?.parse::<u64>().ok();
-    let from = number("FROM").unwrap_or(0);
-    let seeds = number("SEEDS").unwrap_or(16);
-    let mut excused = BTreeMap::<_, Vec<u64>>::new();
-    let mut failed = Vec::new();
-    for seed in from..from + seeds {
-        let Ok(faults) = env::var("FAULTS") else {
-            match panic::catch_unwind(|| Round::draw(seed).play()) {
-                Ok(Ok(result)) => {
-                    if let Some(excuse) = result.excuse {
-                        excused.entry(excuse).or_default().push(seed);
-                    }
-                    continue;
-                }
-                Ok(Err(story)) => println!("{story}\nShrunk: {}", Round::draw(seed).shrink(&story)),
-                // The simulator has printed the command.
-                Err(_) => {}
-            }
-            failed.push(seed);
-            continue;
+    let mut tally = SearchTally::from_env(16);
+    let faults = env::var("FAULTS").ok();
+    let mut costs = BTreeMap::<String, QuorumCost>::new();
+    for seed in tally.seeds() {
+        let round = match &faults {
+            Some(faults) => Round::with_faults(seed, faults),
+            None => Round::draw(seed),
         };
-        let result = Round::with_faults(seed, &faults).play();
-        println!("seed {seed}: {result:.1?}");
-        if let Some(excuse) = result.as_ref().ok().and_then(|result| result.excuse) {
-            excused.entry(excuse).or_default().push(seed);
+        match panic::catch_unwind(|| round.play()) {
+            Ok(Ok(result)) => {
+                if faults.is_some() {
+                    println!("seed {seed}: {result:.1?}");
+                }
+                tally.pass(seed, result.excuse);
+                let cost = costs.entry(round.cluster_name()).or_default();
+                cost.rounds += 1;
+                cost.total += result.without_quorum;
+                if round.has_single_fault() {
+                    cost.of_single_faults += result.without_quorum;
+                }
+            }
+            Ok(Err(story)) => {
+                println!("{story}\nShrunk: {}", round.shrink(&story));
+                tally.fail(seed);
+            }
+            // The simulator has printed the command.
+            Err(_) => tally.fail(seed),
         }
-        failed.extend(result.is_err().then_some(seed));
     }
-    println!(
-        "{seeds} rounds, {} failed; excused: {excused:?}",
-        failed.len()
-    );
-    assert_eq!(failed, [0; 0], "seeds that fail");
+    for (cluster, cost) in costs {
+        println!(
+            "{cluster}: in {} rounds that passed, a node ran and none had quorum for {:.1?} \
+             ({:.1?} after single faults)",
+            cost.rounds, cost.total, cost.of_single_faults
+        );
+    }
+    println!("{tally}");
+    assert!(tally.has_passed(), "{tally}");
+}
+
+/// The time without quorum in the rounds of one kind of cluster.
+#[derive(Default)]
+struct QuorumCost {
+    rounds: u64,
+    total: Duration,
+    of_single_faults: Duration,
 }

@@ -1,4 +1,5 @@
-//! Up to four faults that end by themselves, for the runs that an application judges.
+//! Up to four faults that end by themselves, and hung or slow state directories beside them, for the
+//! runs that an application judges.
 //!
 //! The text form of a fault is `kind:node:seconds:start`. For example, `cut:2:7.5:3` cuts node 2
 //! off for 7.5 s, from the third second of the round on.
@@ -40,6 +41,10 @@ pub enum FaultKind {
     Power,
     /// Its disk hangs, and with it the application.
     Disk,
+    /// Only the daemon's state directory hangs.
+    State,
+    /// Each write to that directory takes about so many milliseconds. Its name is such as `slow300`.
+    Slow(u64),
     /// Pacemaker's controller crashes, and is respawned at the end. It also exits when its scheduler,
     /// executor or CIB crashes. Only the search under Pacemaker draws this and the next two.
     Controller,
@@ -79,8 +84,13 @@ impl FaultKind {
         matches!(self, Cut | Isolate | Mute | Deaf | Loss | Split | Switch)
     }
 
+    /// Whether it only delays the daemon's writes, which must cost no node and no write.
+    pub fn is_of_state_dir(self) -> bool {
+        matches!(self, Self::State | Self::Slow(_))
+    }
+
     fn name(self) -> String {
-        format!("{self:?}").to_lowercase()
+        format!("{self:?}").to_lowercase().replace(['(', ')'], "")
     }
 }
 
@@ -144,6 +154,43 @@ impl TimedFault {
                 timeouts,
                 previous.start + delay,
             ));
+        }
+    }
+
+    /// Gives one or two nodes a hung or slow state directory until the last fault ends. That happens
+    /// in every other round of an even cluster, whose halves depend on a further vote, and in every
+    /// fourth of the rest. Half of those rounds also begin with a restart.
+    pub fn draw_state_dirs(faults: &mut Vec<Self>, dice: &mut Rng, nodes: usize) {
+        use FaultKind::{Slow, State};
+        if !dice.chance(if nodes.is_multiple_of(2) { 500 } else { 250 }) {
+            return;
+        }
+        if dice.chance(500) {
+            // A node stops waiting for its disk only after a ring has formed without the write.
+            let restart = Self {
+                kind: FaultKind::Restart,
+                node: faults[0].node,
+                lasts: Duration::from_secs(1),
+                start: Duration::ZERO,
+            };
+            faults.iter_mut().for_each(|it| it.start += AFTER_RESTART);
+            faults.insert(0, restart);
+        }
+        let end = faults.iter().map(|it| it.end()).max().unwrap_or_default();
+        let first = dice.index(nodes);
+        for offset in 0..=usize::from(dice.chance(250)) {
+            let start = if dice.chance(250) {
+                Duration::from_millis(dice.below(api::milliseconds(end)))
+            } else {
+                Duration::ZERO
+            };
+            faults.push(Self {
+                // A node waits 100 ms for the write of a ring's sequence.
+                kind: *dice.pick(&[State, State, State, Slow(100), Slow(300), Slow(2_000)]),
+                node: (first + offset) % nodes,
+                lasts: end - start,
+                start,
+            });
         }
     }
 
@@ -213,12 +260,33 @@ impl TimedFault {
         }
     }
 
+    /// Gives all disks the condition that the `active` faults leave them.
+    pub fn set_disks(active: &[Self], world: &mut World) {
+        let hangs = |it: &&Self| matches!(it.kind, FaultKind::Disk | FaultKind::State);
+        let hung: Vec<usize> = active.iter().filter(hangs).map(|it| it.node).collect();
+        world.fix_disks_except(&hung);
+        for node in 0..world.nodes().len() {
+            let slow = active.iter().find_map(|it| match it.kind {
+                FaultKind::Slow(ms) if it.node == node => Some(Duration::from_millis(ms)),
+                _ => None,
+            });
+            world.set_disk_time(node, slow.map(|time| time / 2..time * 3 / 2));
+            if hung.contains(&node) {
+                let name = world.nodes()[node].identity.name.clone();
+                world.hang_disk(&name);
+            }
+        }
+    }
+
     /// Ends all faults of the network.
     pub fn heal(world: &mut World) {
         world.heal();
         world.arbiters.network.heal(world.options.quality);
     }
 }
+
+/// Enough for a restarted node and its application to be back.
+const AFTER_RESTART: Duration = Duration::from_secs(10);
 
 impl fmt::Display for TimedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -242,11 +310,13 @@ impl FromStr for TimedFault {
             let [kind, node, lasts, start] = text.split(':').collect::<Vec<_>>()[..] else {
                 return None;
             };
+            let slow = kind.strip_prefix("slow").and_then(|ms| ms.parse().ok());
             Some(Self {
                 kind: FaultKind::ALL
                     .into_iter()
                     .chain(FaultKind::INSIDE_PACEMAKER)
-                    .chain([FaultKind::Force])
+                    .chain([FaultKind::State, FaultKind::Force])
+                    .chain(slow.map(FaultKind::Slow))
                     .find(|it| it.name() == kind)?,
                 node: node.parse::<usize>().ok()?.checked_sub(1)?,
                 lasts: seconds(lasts)?,

@@ -10,13 +10,14 @@
 //! | recovery | In the end, all controllers have quorum together. |
 
 mod cluster;
+mod excuse;
 mod stack;
 mod stacks;
 
 use std::{collections::BTreeSet, fmt, time::Duration};
 
 use self::cluster::Cluster;
-pub use self::stacks::Stacks;
+pub use self::{excuse::Excuse, stacks::Stacks};
 use crate::{
     arbitration,
     faults::{FaultKind, TimedFault},
@@ -48,16 +49,6 @@ pub struct RoundResult {
     pub late_reads: usize,
     /// Why a victim still ran when the wait for its reset was over.
     pub excuse: Option<Excuse>,
-}
-
-/// The limits of the guarantee in `docs/reference/guarantees.md`.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub enum Excuse {
-    /// After its eviction by one half, the victim had quorum in the other half.
-    QuorumInTurn,
-    /// The victim's controller was away at the eviction, so sbd learnt of it late. Or the witness'
-    /// fencer was, so the daemon could not delay it.
-    InsidePacemaker,
 }
 
 /// Machines that were paused together resume within this time.
@@ -121,6 +112,7 @@ impl Round {
             second.node = first.node;
             first.lasts *= 3;
         }
+        TimedFault::draw_state_dirs(&mut faults, &mut dice, nodes);
         Self {
             seed,
             nodes,
@@ -176,10 +168,10 @@ impl Round {
             return Err(format!("healthy node: {result:?}"));
         }
         let is_inside = |it: &TimedFault| FaultKind::INSIDE_PACEMAKER.contains(&it.kind);
-        if self.faults.iter().all(is_inside) && !result.lost.is_empty() {
+        if self.harmful_faults().all(is_inside) && !result.lost.is_empty() {
             return Err(format!("inside Pacemaker: {result:?}"));
         }
-        let is_dead_switch = self.faults.iter().all(|it| it.kind == FaultKind::Switch);
+        let is_dead_switch = self.harmful_faults().all(|it| it.kind == FaultKind::Switch);
         let is_needless =
             is_dead_switch && result.evictions == 0 && !cluster.world.evicted.is_empty();
         if is_needless
@@ -198,9 +190,14 @@ impl Round {
             .unwrap_or_default()
     }
 
+    /// The faults that can justify the loss of a node.
+    fn harmful_faults(&self) -> impl Iterator<Item = &TimedFault> {
+        self.faults.iter().filter(|it| !it.kind.is_of_state_dir())
+    }
+
     /// The node that has all faults, if there is one. A pair cannot tell which end of its path is bad.
     fn sick_node(&self) -> Option<usize> {
-        let node = self.faults.first()?.node;
+        let node = self.harmful_faults().next()?.node;
         let is_own = |it: &TimedFault| {
             let is_shared = matches!(
                 it.kind,
@@ -208,7 +205,7 @@ impl Round {
             ) || self.nodes == 2 && it.kind.is_of_network();
             it.node == node && !is_shared
         };
-        self.faults.iter().all(is_own).then_some(node)
+        self.harmful_faults().all(is_own).then_some(node)
     }
 
     /// Whether all machines pause together, and resume in time for their watchdogs and each other.
@@ -217,8 +214,8 @@ impl Round {
         let is_part = |it: &TimedFault| {
             it.kind == FaultKind::Freeze && it.start.is_zero() && last <= it.end() + STAGGER_MAX
         };
-        self.faults.len() == self.nodes
-            && self.faults.iter().all(is_part)
+        self.harmful_faults().count() == self.nodes
+            && self.harmful_faults().all(is_part)
             && self.watchdog.is_none_or(|it| last < it)
     }
 }

@@ -4,6 +4,7 @@
 //! of them has acknowledged. A lock of Proxmox is such a write, so it cannot have had two holders.
 
 mod cluster;
+mod excuse;
 mod ledger;
 mod process;
 mod qdevice;
@@ -11,11 +12,11 @@ mod replica;
 
 use std::{fmt, time::Duration};
 
-use protocol::Instant;
-
+pub use self::excuse::Excuse;
 use self::{
     cluster::{Cluster, START},
-    ledger::{Acknowledgement, Ledger},
+    excuse::Fork,
+    ledger::{Database, Ledger},
 };
 use crate::{
     arbitration,
@@ -37,10 +38,8 @@ pub struct Round {
     write_pause_max: Duration,
     /// Who writes, and when.
     pub load: Load,
-    /// The indices of the nodes whose state directories hang until the last fault ends, while
-    /// pmxcfs can still write.
-    pub hung_state_dirs: Vec<usize>,
-    /// The indices of the nodes whose pmxcfs needs half a second to store a write, until then.
+    /// The indices of the nodes whose pmxcfs needs half a second to store a write, until the last
+    /// fault ends.
     pub slow_databases: Vec<usize>,
 }
 
@@ -61,24 +60,11 @@ pub struct RoundResult {
     pub excuse: Option<Excuse>,
     /// For each Proxmox host, the longest time between two acknowledged writes.
     pub gaps: Vec<Duration>,
+    /// The time in which a daemon ran, and none had quorum.
+    pub without_quorum: Duration,
+    /// The groups of half of the nodes that have acknowledged writes, in their order.
+    pub writing_halves: Vec<Vec<usize>>,
 }
-
-/// The limits of the promise in `docs/reference/guarantees.md`. None applies to a single fault.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub enum Excuse {
-    /// Each member of the next group that was sent the write stopped, crashed or hung before storing it.
-    NotStored,
-    /// A further fault struck while the write was being delivered, and cost those members their
-    /// quorum before they had stored it. Decision 0031 has an example.
-    QuorumLostFirst,
-    /// A node has returned with more failed writes than the others had made since.
-    FailedWritesWon,
-    /// Two halves had quorum in turn, with the vote of the device or the arbiter.
-    QuorumInTurn,
-}
-
-/// A rotation of the token, with some retransmissions.
-const DELIVERY_MAX: Duration = Duration::from_millis(50);
 
 /// All nodes must write again within this time after the last fault.
 const RECOVERY_MAX: Duration = Duration::from_secs(30);
@@ -86,8 +72,7 @@ const RECOVERY_MAX: Duration = Duration::from_secs(30);
 impl Round {
     /// The round of a seed. Four seeds in a row have three, four, five and two nodes. The even clusters have
     /// a further vote: an arbiter in the first 16 of 32 seeds, and corosync-qdevice in the rest. The
-    /// first four of eight have the timeouts of the file that pvecm writes. Near the end of each 512
-    /// seeds, one state directory hangs.
+    /// first four of eight have the timeouts of the file that pvecm writes.
     pub fn draw(seed: u64) -> Self {
         let mut dice = Rng::new(seed);
         let nodes = [3, 4, 5, 2][(seed % 4) as usize];
@@ -122,11 +107,9 @@ impl Round {
             write_pause_max: Duration::from_millis(*dice.pick(&[120, 400, 1_000])),
             load: *dice.pick(&[Load::Steady, Load::Steady, Load::Burst]),
             slow_databases: Vec::new(),
-            hung_state_dirs: (0..nodes)
-                .filter(|node| *node as u64 == 15 - seed / 32 % 16)
-                .collect(),
         };
         TimedFault::draw_further(&mut round.faults, &mut dice, nodes, &timeouts);
+        TimedFault::draw_state_dirs(&mut round.faults, &mut dice, nodes);
         round
     }
 
@@ -137,6 +120,28 @@ impl Round {
             faults: TimedFault::parse_all(faults, round.nodes),
             ..round
         }
+    }
+
+    /// The size of its cluster and the further voter, in words.
+    pub fn cluster_name(&self) -> String {
+        let voter = if self.has_qdevice() {
+            " and corosync-qdevice"
+        } else if self.options.arbiters.is_empty() {
+            ""
+        } else {
+            " and an arbiter"
+        };
+        format!("{} nodes{voter}", self.nodes)
+    }
+
+    /// Whether it has one fault at most. Those of state directories do not count.
+    pub fn has_single_fault(&self) -> bool {
+        let faults = self.faults.iter();
+        faults.filter(|it| !it.kind.is_of_state_dir()).count() < 2
+    }
+
+    fn has_qdevice(&self) -> bool {
+        self.nodes.is_multiple_of(2) && self.options.arbiters.is_empty()
     }
 
     fn repetition(&self) -> Seed {
@@ -171,54 +176,45 @@ impl Round {
         cluster.around.world.check_invariants();
 
         let ledger = &cluster.around.ledger;
+        let kept = database(&cluster, 0);
         let mut excuse = None;
-        if let Some([older, newer]) = ledger.fork(database(&cluster, 0)) {
-            let story =
-                || format!("acknowledged writes: only one is left of {older:?} and {newer:?}");
-            excuse = self.excuse(older, newer, ledger);
-            if self.faults.len() > 1 && ledger.have_failed_writes_won(database(&cluster, 0)) {
-                excuse.get_or_insert(Excuse::FailedWritesWon);
+        if let Some([first, newer]) = ledger.fork(kept) {
+            // An excuse for the first write does not cover those that its group made afterwards.
+            for older in ledger.missed_writes(first, newer, kept) {
+                let story =
+                    || format!("acknowledged writes: only one is left of {older:?} and {newer:?}");
+                let fork = Fork {
+                    older,
+                    newer,
+                    ledger,
+                };
+                excuse = excuse.max(Some(self.excuse(&fork, kept).ok_or_else(story)?));
             }
-            excuse.ok_or_else(story)?;
         }
-        let gaps = hosts.map(|node| longest_gap(ledger, node)).collect();
-        Ok(RoundResult { excuse, gaps })
+        let groups = ledger.acknowledged.iter().map(|it| &it.group);
+        let halves = groups.filter(|group| 2 * group.len() == self.nodes);
+        let mut writing_halves: Vec<_> = halves.cloned().collect();
+        writing_halves.dedup();
+        Ok(RoundResult {
+            excuse,
+            gaps: hosts.map(|node| longest_gap(ledger, node)).collect(),
+            without_quorum: cluster.without_quorum,
+            writing_halves,
+        })
     }
 
-    /// Why the group that has acknowledged `newer` was allowed to lack `older`.
-    fn excuse(
-        &self,
-        older: &Acknowledgement,
-        newer: &Acknowledgement,
-        ledger: &Ledger,
-    ) -> Option<Excuse> {
-        if self.faults.len() < 2 {
+    /// Why the history was allowed to fork, so that only the database `kept` is left.
+    fn excuse(&self, fork: &Fork<'_>, kept: Database) -> Option<Excuse> {
+        if self.has_single_fault() {
             return None;
         }
-        if ledger.was_in_turn(&older.group) || ledger.was_in_turn(&newer.group) {
+        if fork.is_of_turns() {
             return Some(Excuse::QuorumInTurn);
         }
-        let mut common = older.group.clone();
-        common.retain(|node| newer.group.contains(node));
-        let has_stored = |node: &usize| ledger.stored.contains(&(older.write, *node));
-        if common.is_empty() || common.iter().any(has_stored) {
-            return None;
-        }
-        let sent = older.write.sent.since(Instant::ZERO + START);
-        let acknowledged = older.at.since(Instant::ZERO + START);
+        let have_failed_writes_won = fork.ledger.have_failed_writes_won(kept);
         // A member that runs is at most a few events behind the writer.
-        let read = acknowledged + 20 * self.event_time_max + DELIVERY_MAX;
-        common.retain(|&node| {
-            let mut faults = self.faults.iter().filter(|it| !it.kind.is_of_network());
-            !faults.any(|it| it.node == node && it.start <= read && sent <= it.end())
-        });
-        if common.is_empty() {
-            return Some(Excuse::NotStored);
-        }
-        let has_struck = |fault: &TimedFault| fault.start.abs_diff(acknowledged) <= DELIVERY_MAX;
-        let has_lost_quorum = |node| ledger.discarded.get(node) > Some(&older.at);
-        (self.faults[1..].iter().any(has_struck) && common.iter().all(has_lost_quorum))
-            .then_some(Excuse::QuorumLostFirst)
+        fork.excuse_of_members(20 * self.event_time_max)
+            .or(have_failed_writes_won.then_some(Excuse::FailedWritesWon))
     }
 
     /// A round that fails like this one, with fewer and shorter faults if possible.

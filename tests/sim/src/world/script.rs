@@ -118,6 +118,11 @@ impl World {
         self.nodes[index].disk_free = Instant::NEVER;
     }
 
+    /// Sets the time of a node's further disk writes. `None` is the usual time.
+    pub(crate) fn set_disk_time(&mut self, index: usize, time: Option<std::ops::Range<Duration>>) {
+        self.nodes[index].disk_takes = time;
+    }
+
     /// Disks that hang complete their pending writes.
     pub fn fix_disks(&mut self) {
         self.fix_disks_except(&[]);

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use protocol::Instant;
 
-use super::{Excuse, Round, Stacks, stack::Child, stacks::Eviction};
+use super::{Excuse, Round, Stacks, excuse::Overlap, stack::Child};
 use crate::{
     arbitration,
     faults::{FaultKind, TimedFault},
@@ -158,37 +158,25 @@ impl<'a> Cluster<'a> {
             return Ok(());
         };
         for eviction in &self.stacks.evictions {
-            if eviction
-                .wait_began
-                .is_some_and(|at| at + 2 * watchdog <= self.world.now())
+            if let Some(wait_began) = eviction.wait_began
+                && wait_began + 2 * watchdog <= self.world.now()
                 && self.stacks.get(eviction.victim).is_some()
                 && self.stacks.get(eviction.witness).is_some()
                 && self.world.quorate_in(eviction.witness.0).is_some()
             {
                 let story = || format!("two writers: the victim still runs after {eviction:?}");
-                let inside = self
-                    .has_met_crash(eviction)
-                    .then_some(Excuse::InsidePacemaker);
+                let overlap = Overlap {
+                    victim: eviction.victim,
+                    witness: eviction.witness,
+                    evicted_at: eviction.at,
+                    wait_began,
+                    began: wait_began + 2 * watchdog,
+                };
+                let inside = overlap.excuse(&self.stacks.absences());
                 self.excuse = Some(eviction.excuse.or(inside).ok_or_else(story)?);
             }
         }
         Ok(())
-    }
-
-    /// Whether a child of Pacemaker that has a part in this eviction was away at its time.
-    fn has_met_crash(&self, eviction: &Eviction) -> bool {
-        let has_part = |fault: &&TimedFault| match fault.kind {
-            FaultKind::Controller => fault.node == eviction.victim.0,
-            FaultKind::Fencer => fault.node == eviction.witness.0,
-            kind => kind == FaultKind::Dc,
-        };
-        // A respawned child joins its group only when the ring delivers again.
-        let stall = 2 * self.round.options.timing.peer_timeout;
-        let mut faults = self.round.faults.iter().filter(has_part);
-        faults.any(|fault| {
-            self.start + fault.start <= self.world.now()
-                && Some(self.start + fault.end() + stall) >= eviction.wait_began
-        })
     }
 
     fn update_faults(&mut self) {
@@ -201,12 +189,11 @@ impl<'a> Cluster<'a> {
         }
         self.world.tell(|| format!("faults: {active:?}"));
         TimedFault::heal(&mut self.world);
-        self.world.fix_disks();
+        TimedFault::set_disks(&active, &mut self.world);
         for fault in active {
             let node = fault.node;
             fault.disturb(&mut self.world);
             match fault.kind {
-                FaultKind::Disk => self.world.hang_disk(NAMES[node]),
                 _ if before.contains(&fault) => {}
                 FaultKind::Stall | FaultKind::Freeze => self.world.pause_node(node, fault.lasts),
                 FaultKind::Crash => self.world.stop(node, End::Crashed),

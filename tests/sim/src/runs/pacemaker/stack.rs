@@ -10,6 +10,7 @@ use ipc::message::{
 };
 use protocol::Instant;
 
+use super::excuse::Absence;
 use crate::world::World;
 
 /// sbd asks the daemon once in this time. A request that was refused is repeated as often.
@@ -50,6 +51,8 @@ pub(super) struct Stack {
     last_pid: u32,
     /// The children that have not been respawned yet.
     crashed: Vec<Child>,
+    /// The deaths of children that could delay a reset or shorten the wait for one.
+    pub(super) absences: Vec<Absence>,
     /// The requests of its start that have not succeeded yet.
     startup: VecDeque<(ClientId, Request)>,
     awaits_reply: bool,
@@ -78,6 +81,7 @@ impl Stack {
             sbd_votes: world.open(node, Service::Votequorum, sbd)?,
             last_pid: sbd,
             crashed: Vec::new(),
+            absences: Vec::new(),
             startup: VecDeque::new(),
             awaits_reply: false,
             is_tracking_quorum: false,
@@ -133,6 +137,15 @@ impl Stack {
             return;
         }
         self.crashed.push(child);
+        // Once sbd counts down, it needs no controller.
+        if child == Child::Fencer || self.quorum_lost.is_none() {
+            self.absences.push(Absence {
+                stack: (node, self.started),
+                child,
+                since: world.now(),
+                until: Instant::NEVER,
+            });
+        }
         let clients = match child {
             Child::Controller => vec![self.controller_quorum, self.controller_group],
             Child::Fencer => vec![self.fencer],
@@ -218,6 +231,12 @@ impl Stack {
         }
     }
 
+    fn end_absence(&mut self, child: Child, now: Instant) {
+        for absence in self.absences.iter_mut().filter(|it| it.child == child) {
+            absence.until = absence.until.min(now);
+        }
+    }
+
     /// The controller reads its next view. It asks for them once it is in its group.
     pub(super) fn read_view(&mut self, world: &mut World) -> Option<View> {
         while let Some(event) = world.read_event(self.controller_group) {
@@ -245,6 +264,7 @@ impl Stack {
     }
 
     pub(super) fn adopt(&mut self, now: Instant, view: View) {
+        self.end_absence(Child::Controller, now);
         if view.is_quorate {
             self.quorate_view = Some(view.clone());
             self.quorum_lost = None;
@@ -265,12 +285,17 @@ impl Stack {
     }
 
     /// The fencer reads the next such request.
-    pub(super) fn read_fencing(&self, world: &mut World) -> Option<usize> {
+    pub(super) fn read_fencing(&mut self, world: &mut World) -> Option<usize> {
         loop {
-            if let Event::Cpg(cpg::Event::Deliver { message, .. }) =
-                world.read_event(self.fencer)?
-            {
-                return Some(usize::from_be_bytes(message[..].try_into().ok()?));
+            match world.read_event(self.fencer)? {
+                Event::Cpg(cpg::Event::Deliver { message, .. }) => {
+                    return Some(usize::from_be_bytes(message[..].try_into().ok()?));
+                }
+                // The reply to its join comes earlier, also while the ring delivers nothing.
+                Event::Cpg(cpg::Event::ConfigurationChange { .. }) => {
+                    self.end_absence(Child::Fencer, world.now());
+                }
+                _ => {}
             }
         }
     }

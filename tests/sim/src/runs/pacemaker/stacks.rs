@@ -7,6 +7,7 @@ use protocol::Instant;
 
 use super::{
     Excuse,
+    excuse::Absence,
     stack::{Stack, View},
 };
 use crate::world::World;
@@ -34,6 +35,7 @@ pub(super) type StackId = (usize, Instant);
 pub(super) struct Eviction {
     pub(super) victim: StackId,
     pub(super) witness: StackId,
+    pub(super) at: Instant,
     ring: u64,
     /// The members of the view that lacks the victim.
     members: Vec<usize>,
@@ -86,6 +88,12 @@ impl Stacks {
         self.of_node[node]
             .as_ref()
             .filter(|stack| stack.started == started)
+    }
+
+    /// Those of the stacks that still run.
+    pub(super) fn absences(&self) -> Vec<Absence> {
+        let stacks = self.of_node.iter().flatten();
+        stacks.flat_map(|it| &it.absences).copied().collect()
     }
 
     /// Lets the programs of a node run. They start when its daemon is ready.
@@ -157,6 +165,7 @@ impl Stacks {
                 self.evictions.push(Eviction {
                     victim: (lost, victim.started),
                     witness: this,
+                    at: world.now(),
                     ring: view.ring,
                     members: view.members.clone(),
                     excuse: None,

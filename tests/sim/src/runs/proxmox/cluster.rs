@@ -6,7 +6,7 @@ use protocol::Instant;
 
 use super::{
     Load, Round,
-    ledger::Ledger,
+    ledger::{Ledger, Outage},
     process::{Process, Surroundings},
     qdevice::{Condition, Qdevice},
 };
@@ -27,6 +27,8 @@ pub(super) struct Cluster<'a> {
     pub(super) around: Surroundings,
     pub(super) hosts: Vec<Host>,
     pub(super) are_writers_on: bool,
+    /// Since [`START`], the time in which a daemon has run and none has had quorum.
+    pub(super) without_quorum: Duration,
     /// With the time of its next turn.
     qdevice: Option<(Qdevice, Instant)>,
     active: Vec<TimedFault>,
@@ -56,10 +58,11 @@ impl<'a> Cluster<'a> {
             write_at: Instant::ZERO + START - Duration::from_secs(1),
             read_at: Instant::ZERO,
         };
-        let has_qdevice = round.nodes.is_multiple_of(2) && round.options.arbiters.is_empty();
         Self {
             round,
-            qdevice: has_qdevice.then(|| (Qdevice::new(round.nodes), Instant::ZERO)),
+            qdevice: round
+                .has_qdevice()
+                .then(|| (Qdevice::new(round.nodes), Instant::ZERO)),
             around: Surroundings {
                 world,
                 ledger: Ledger::default(),
@@ -67,6 +70,7 @@ impl<'a> Cluster<'a> {
             },
             hosts: (0..round.options.proxmox_hosts).map(host).collect(),
             are_writers_on: true,
+            without_quorum: Duration::ZERO,
             active: Vec::new(),
             dice,
         }
@@ -85,8 +89,18 @@ impl<'a> Cluster<'a> {
                 .flat_map(|it| [it.tick_at, it.write_at, it.read_at]);
             let times = hosts.chain(self.edges()).filter(|at| *at > now);
             let next = times.fold(end.min(next_vote), Instant::min);
+            let lacks_quorum = now >= Instant::ZERO + START && self.lacks_quorum();
             self.around.world.run_until_news(next);
+            if lacks_quorum {
+                self.without_quorum += self.around.world.now().since(now);
+            }
         }
+    }
+
+    fn lacks_quorum(&self) -> bool {
+        let world = &self.around.world;
+        world.nodes().iter().any(|node| node.is_up())
+            && (0..self.round.nodes).all(|node| world.quorate_in(node).is_none())
     }
 
     /// The times at which a fault starts or ends.
@@ -126,7 +140,7 @@ impl<'a> Cluster<'a> {
             && 2 * group.len() == self.round.nodes
             && !ledger.acknowledged.is_empty()
         {
-            ledger.quorate_halves.insert(group.to_vec());
+            ledger.note_turn(group, now);
         }
         if host.tick_at <= now {
             host.tick_at = now + Duration::from_secs(1);
@@ -209,12 +223,6 @@ impl<'a> Cluster<'a> {
         else {
             return;
         };
-        let is_over = self.round.faults.iter().all(|fault| fault.end() <= time);
-        let hung: &[usize] = if is_over {
-            &[]
-        } else {
-            &self.round.hung_state_dirs
-        };
         let mut active = self.round.faults.clone();
         active.retain(|fault| fault.is_active(time));
         let before = std::mem::replace(&mut self.active, active);
@@ -223,12 +231,12 @@ impl<'a> Cluster<'a> {
                 .world
                 .tell(|| format!("faults: {:?}", self.active));
             TimedFault::heal(&mut self.around.world);
-            self.around.world.fix_disks_except(hung);
+            TimedFault::set_disks(&self.active, &mut self.around.world);
             for fault in self.active.clone() {
                 self.apply(fault, !before.contains(&fault));
             }
         }
-        for (node, name) in NAMES[..self.round.nodes].iter().enumerate() {
+        for node in 0..self.round.nodes {
             let is_kept_down = self.has(
                 node,
                 &[FaultKind::Crash, FaultKind::Restart, FaultKind::Power],
@@ -238,9 +246,6 @@ impl<'a> Cluster<'a> {
                 world.set_powered(node, true);
                 world.start(node);
             }
-            if hung.contains(&node) {
-                world.hang_disk(name);
-            }
         }
     }
 
@@ -248,9 +253,19 @@ impl<'a> Cluster<'a> {
         let world = &mut self.around.world;
         let node = fault.node;
         fault.disturb(world);
+        if !is_new || fault.kind.is_of_state_dir() {
+            return;
+        }
+        let ledger = &mut self.around.ledger;
+        ledger.strikes.push(world.now());
+        if !fault.kind.is_of_network() && fault.kind != FaultKind::Force {
+            ledger.outages.push(Outage {
+                node,
+                since: world.now(),
+                until: world.now() + fault.lasts,
+            });
+        }
         match fault.kind {
-            FaultKind::Disk => world.hang_disk(NAMES[node]),
-            _ if !is_new => return,
             FaultKind::Stall | FaultKind::Freeze => world.pause_node(node, fault.lasts),
             FaultKind::Crash => world.stop(node, End::Crashed),
             FaultKind::Restart => world.leave_node(node),

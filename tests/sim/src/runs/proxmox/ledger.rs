@@ -30,6 +30,22 @@ pub(super) struct Acknowledgement {
     pub(super) group: Vec<usize>,
 }
 
+/// A time in which a group of half of the nodes had quorum, and no other half.
+#[derive(Debug)]
+pub(super) struct Turn {
+    pub(super) half: Vec<usize>,
+    pub(super) since: Instant,
+    pub(super) until: Instant,
+}
+
+/// A time in which a node's pmxcfs or daemon was stopped, dead or hung.
+#[derive(Debug)]
+pub(super) struct Outage {
+    pub(super) node: usize,
+    pub(super) since: Instant,
+    pub(super) until: Instant,
+}
+
 /// The history of a run.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
@@ -39,10 +55,13 @@ pub(super) struct Ledger {
     /// The nodes that have stored each write when it was delivered.
     pub(super) stored: BTreeSet<(Write, usize)>,
     pub(super) acknowledged: Vec<Acknowledgement>,
-    /// When each node has last been delivered a write without quorum.
-    pub(super) discarded: BTreeMap<usize, Instant>,
-    /// The groups of half of the nodes that have had quorum, since the first write.
-    pub(super) quorate_halves: BTreeSet<Vec<usize>>,
+    /// When a node was delivered a write without quorum.
+    pub(super) discarded: Vec<(usize, Instant)>,
+    /// Since the first write, in their order.
+    pub(super) turns: Vec<Turn>,
+    pub(super) outages: Vec<Outage>,
+    /// When each fault began, except those of state directories.
+    pub(super) strikes: Vec<Instant>,
 }
 
 impl Ledger {
@@ -81,10 +100,33 @@ impl Ledger {
         failed.len() >= lost.len()
     }
 
-    /// Whether this group is a half, and the other half has had quorum, too.
-    pub(super) fn was_in_turn(&self, group: &[usize]) -> bool {
-        let is_rest = |other: &Vec<usize>| other.iter().all(|node| !group.contains(node));
-        self.quorate_halves.contains(group) && self.quorate_halves.iter().any(is_rest)
+    /// Notes that a group of half of the nodes has quorum now.
+    pub(super) fn note_turn(&mut self, half: &[usize], now: Instant) {
+        match self.turns.last_mut() {
+            Some(turn) if turn.half == half => turn.until = now,
+            _ => self.turns.push(Turn {
+                half: half.to_vec(),
+                since: now,
+                until: now,
+            }),
+        }
+    }
+
+    /// The acknowledged writes that the group of `newer` has lacked: `first`, and the later ones on
+    /// its branch. `kept` is the database that has won.
+    pub(super) fn missed_writes<'a>(
+        &'a self,
+        first: &'a Acknowledgement,
+        newer: &Acknowledgement,
+        kept: Database,
+    ) -> Vec<&'a Acknowledgement> {
+        let [kept, known] = [kept, newer.database].map(|it| self.writes(it));
+        let later = self.acknowledged.iter().filter(|it| {
+            (first.at..newer.at).contains(&it.at)
+                && !known.contains(&it.write)
+                && kept.contains(&it.write) == kept.contains(&first.write)
+        });
+        std::iter::once(first).chain(later).collect()
     }
 
     /// If `database` lacks an acknowledged write, returns where the history has forked: the first

@@ -218,7 +218,7 @@ impl Replica {
     fn store(&mut self, now: Instant, write: Write, ledger: &mut Ledger) {
         let is_awaited = self.pending.remove(&write);
         if !self.is_quorate {
-            ledger.discarded.insert(self.node, now);
+            ledger.discarded.push((self.node, now));
             self.mode = Mode::Failed;
             return;
         }
