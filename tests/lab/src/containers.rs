@@ -39,7 +39,7 @@ pub struct Containers {
     /// `None` for a node without power.
     machines: Vec<Option<Machine>>,
     /// One for each machine, or none at all.
-    disks: Vec<StateDisk>,
+    disks: Vec<Vec<StateDisk>>,
     name_servers: Vec<SlowNames>,
     network: Network,
     /// Further options of `systemd-nspawn`.
@@ -124,23 +124,42 @@ impl Containers {
         self.options += " --drop-capability=CAP_SYS_NICE";
     }
 
-    /// Gives each machine a disk for these directories, which are empty then. All must be off.
+    /// Gives each machine a disk for each of these directories, which are empty then. The first is
+    /// the daemon's state directory. All machines must be off.
     pub(crate) fn add_state_disks(&mut self, directories: &[&str]) {
         for number in self.numbers() {
-            let image = format!("{}.{number}.disk", self.directory.display());
             let root = self.directory.join(format!("node{number}"));
-            self.disks
-                .push(StateDisk::create(image.as_ref(), &root, directories));
+            let create = |(index, directory): (usize, &&str)| {
+                let image = format!("{}.{number}.{index}.disk", self.directory.display());
+                StateDisk::create(image.as_ref(), &root, directory)
+            };
+            let disks = directories.iter().enumerate().map(create).collect();
+            self.disks.push(disks);
         }
     }
 
-    /// Blocks all writes to a machine's state disk, or lets them continue. A power loss ends it.
+    /// Blocks all writes to a machine's state disks, or lets them continue. A power loss ends it.
     ///
     /// # Panics
     /// If the machines have no such disks.
     pub fn set_disk_hung(&mut self, number: NodeNumber, is_hung: bool) {
-        let disk = self.disks.get_mut(usize::from(number) - 1);
-        disk.expect("the setup has state disks").set_frozen(is_hung);
+        self.set_disks_hung(number, is_hung, is_hung);
+    }
+
+    /// Does that for the daemon's state directory, and separately for the application's.
+    pub(crate) fn set_disks_hung(&mut self, number: NodeNumber, of_daemon: bool, of_others: bool) {
+        let disks = self.disks.get_mut(usize::from(number) - 1);
+        let disks = disks.expect("the setup has state disks");
+        for (index, disk) in disks.iter_mut().enumerate() {
+            disk.set_frozen(if index == 0 { of_daemon } else { of_others });
+        }
+    }
+
+    /// Runs a script of the host in a machine's `/var/log`, also if that machine is off. Returns its output.
+    pub(crate) fn read_logs(&self, number: NodeNumber, script: &str) -> String {
+        let script = format!("cd \"$1/node{number}/var/log\"\n{script}");
+        let output = shell(&script, &self.directory).output();
+        String::from_utf8_lossy(&output.expect("run a shell").stdout).into_owned()
     }
 
     /// The directory that the machines have as `/shared`.
@@ -280,7 +299,7 @@ impl Containers {
         self.network.cut(&[number], &others);
         let index = usize::from(number) - 1;
         // A process that waits for the disk cannot be killed.
-        if let Some(disk) = self.disks.get_mut(index) {
+        for disk in self.disks.get_mut(index).into_iter().flatten() {
             disk.set_frozen(false);
         }
         self.machines[index] = None;

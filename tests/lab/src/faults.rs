@@ -77,6 +77,10 @@ pub enum FaultKind {
     PowerLoss,
     /// Writes to the machine's state disk block.
     HungDisk,
+    /// Only writes to the daemon's state directory block.
+    HungState,
+    /// Those writes block for up to 0.3 s.
+    SlowState,
     /// No process of the machine runs, but its clocks do. Meanwhile, it can get no fault of a
     /// program, so [`Round::draw`] leaves it out.
     Freeze,
@@ -86,6 +90,14 @@ pub enum FaultKind {
     DcCrash,
     /// No fault, and never drawn: the workload of all other nodes pauses, so only this one sends.
     Solo,
+}
+
+impl FaultKind {
+    /// Whether it only delays the daemon's writes, which must cost no node and no write.
+    #[must_use]
+    pub fn is_of_state_dir(self) -> bool {
+        matches!(self, Self::HungState | Self::SlowState)
+    }
 }
 
 impl Round {
@@ -125,6 +137,32 @@ impl Round {
                 }
             }
         }
+    }
+
+    /// In every other round of an even cluster, whose halves depend on a further vote, gives one
+    /// node a hung or slow state directory from the start until the last fault ends.
+    pub fn draw_state_dir(&mut self, seed: u64, nodes: NodeNumber) {
+        let mut rng = Rng::with_seed(seed);
+        if !nodes.is_multiple_of(2) || rng.bool() {
+            return;
+        }
+        let ends = self.0.iter().map(|it| it.start + it.length);
+        let (kind, _) = rng.choice(STATE_KINDS).expect("there are kinds");
+        let fault = TimedFault {
+            kind,
+            node: rng.u8(1..=nodes),
+            length: ends.max().unwrap_or_default(),
+            start: Duration::ZERO,
+        };
+        // Of faults with the same start, the first in the list begins first.
+        self.0.insert(0, fault);
+    }
+
+    /// The faults that can justify a loss: all except those of state directories.
+    #[must_use]
+    pub fn harmful(&self) -> Self {
+        let faults = self.0.iter().copied();
+        Self(faults.filter(|it| !it.kind.is_of_state_dir()).collect())
     }
 
     /// Draws a pause of all nodes, as when their shared storage stalls. They resume one by one,
@@ -202,7 +240,9 @@ impl TimedFault {
     #[must_use]
     pub fn victims(self, nodes: NodeNumber) -> Vec<NodeNumber> {
         match self.kind {
-            FaultKind::Solo | FaultKind::Link(_) => Vec::new(),
+            FaultKind::Solo | FaultKind::Link(_) | FaultKind::HungState | FaultKind::SlowState => {
+                Vec::new()
+            }
             FaultKind::DeadSwitch | FaultKind::DcCrash => (1..=nodes).collect(),
             // Either half may lose.
             FaultKind::Split if nodes.is_multiple_of(2) => (1..=nodes).collect(),
@@ -256,7 +296,11 @@ pub(crate) fn daemon_timeouts(machines: &Containers) -> [Duration; 3] {
 }
 
 fn named_kinds() -> impl Iterator<Item = (FaultKind, &'static str)> {
-    KINDS.into_iter().chain(PACEMAKER_KINDS).chain(NOT_DRAWN)
+    KINDS
+        .into_iter()
+        .chain(PACEMAKER_KINDS)
+        .chain(STATE_KINDS)
+        .chain(NOT_DRAWN)
 }
 
 fn draw_length(rng: &mut Rng, timeouts: &[Duration]) -> Duration {
@@ -344,6 +388,10 @@ const PACEMAKER_KINDS: [(FaultKind, &str); 7] = [
     (FaultKind::ChildCrash("pacemaker-schedulerd"), "schedulerd"),
     (FaultKind::DcCrash, "dc"),
 ];
+const STATE_KINDS: [(FaultKind, &str); 2] = [
+    (FaultKind::HungState, "state"),
+    (FaultKind::SlowState, "slow"),
+];
 /// Further names in the text form. Another rate of loss is written as `loss10`.
 const NOT_DRAWN: [(FaultKind, &str); 9] = [
     (FaultKind::Link(0), "link0"),
@@ -372,6 +420,7 @@ mod tests {
                 assert!(pair[1].start < pair[0].start + pair[0].length, "{round}");
             }
             round.draw_pacemaker_crashes(seed);
+            round.draw_state_dir(seed, 4);
             assert_eq!(round.to_string().parse(), Ok(round));
         }
     }

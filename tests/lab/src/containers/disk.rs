@@ -16,13 +16,13 @@ pub(super) struct StateDisk {
 }
 
 impl StateDisk {
-    /// Puts these directories of the machine with this root on a new, empty disk.
-    pub(super) fn create(image: &Path, root: &Path, directories: &[&str]) -> Self {
-        let mount_point = root.join("media/state");
+    /// Puts a directory of the machine with this root on a new, empty disk.
+    pub(super) fn create(image: &Path, root: &Path, directory: &str) -> Self {
+        let mount_point = root.join("media").join(directory.replace('/', "_"));
         run(Command::new("sh")
             .args(["-euc", CREATE, "sh"])
             .args([image, &mount_point, root])
-            .args(directories));
+            .arg(directory));
         Self {
             mount_point,
             is_frozen: false,
@@ -53,16 +53,13 @@ pub(crate) fn thaw_abandoned(directory: &Path) {
 
 /// Without barriers, `fsync` does not wait for the host's disk.
 const CREATE: &str = r#"
-image=$1 disk=$2 root=$3
-shift 3
+image=$1 disk=$2 root=$3 directory=$4
 truncate --size 256M "$image"
 mkfs.ext4 -q -b 4096 -O ^has_journal "$image"
 mkdir -p "$disk"
 mount -o loop,nobarrier,noatime "$image" "$disk"
-for directory; do
-    mkdir -p "$disk$directory" "$root$directory"
-    mount --bind "$disk$directory" "$root$directory"
-done
+mkdir -p "$disk$directory" "$root$directory"
+mount --bind "$disk$directory" "$root$directory"
 "#;
 
 const THAW: &str = r#"

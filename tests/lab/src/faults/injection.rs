@@ -49,6 +49,8 @@ pub struct FaultSpan {
 enum FaultStep {
     Begin(TimedFault),
     End(TimedFault),
+    /// At this time, a slow state directory completes the writes that wait.
+    Flush(NodeNumber, Duration),
 }
 
 impl Injection {
@@ -65,6 +67,11 @@ impl Injection {
                 "{fault}: no such node"
             );
             steps.extend([FaultStep::Begin(fault), FaultStep::End(fault)]);
+            if fault.kind == FaultKind::SlowState {
+                let delays = (1..).map(|count| SLOW_WRITE * count);
+                let delays = delays.take_while(|delay| *delay < fault.length);
+                steps.extend(delays.map(|it| FaultStep::Flush(fault.node, fault.start + it)));
+            }
         }
         steps.sort_by_key(|step| step.time());
         Self {
@@ -120,6 +127,10 @@ impl Injection {
                 span.end_ns = now_ns();
                 self.ended.push(span);
             }
+            Some(FaultStep::Flush(node, _)) => {
+                self.update_disks(machines, node, None, &[FaultKind::HungState]);
+                self.update_disks(machines, node, None, &STATE_FAULTS);
+            }
             None => {}
         }
     }
@@ -152,7 +163,9 @@ impl Injection {
                 }
             }
             FaultKind::PowerLoss => return machines.cut_power(fault.node),
-            FaultKind::HungDisk => return machines.set_disk_hung(fault.node, true),
+            FaultKind::HungDisk | FaultKind::HungState | FaultKind::SlowState => {
+                return self.update_disks(machines, fault.node, Some(fault), &STATE_FAULTS);
+            }
             FaultKind::Freeze => return machines.set_frozen(fault.node, true),
             FaultKind::Stall | FaultKind::ApplicationStall | FaultKind::Pause => {
                 self.signal_programs("STOP", fault.kind)
@@ -193,7 +206,9 @@ impl Injection {
             FaultKind::ChildCrash(_) => {
                 run_unless_off(machines, fault.node, &signal("CONT", &units));
             }
-            FaultKind::HungDisk => machines.set_disk_hung(fault.node, false),
+            FaultKind::HungDisk | FaultKind::HungState | FaultKind::SlowState => {
+                self.update_disks(machines, fault.node, None, &STATE_FAULTS);
+            }
             FaultKind::Freeze => machines.set_frozen(fault.node, false),
             FaultKind::Stall | FaultKind::ApplicationStall | FaultKind::Pause => {
                 let script = self.signal_programs("CONT", fault.kind);
@@ -257,6 +272,24 @@ impl Injection {
         }
     }
 
+    /// Gives a node's disks the active faults, and one that is just beginning. Besides a hung disk,
+    /// the `blocking` kinds freeze the state directory.
+    fn update_disks(
+        &self,
+        machines: &mut Containers,
+        node: NodeNumber,
+        new: Option<TimedFault>,
+        blocking: &[FaultKind],
+    ) {
+        let is_running = machines.is_running(node);
+        let has = |kinds: &[FaultKind]| {
+            let mut faults = self.active.iter().map(|span| span.fault).chain(new);
+            is_running && faults.any(|it| it.node == node && kinds.contains(&it.kind))
+        };
+        let is_hung = has(&[FaultKind::HungDisk]);
+        machines.set_disks_hung(node, is_hung || has(blocking), is_hung);
+    }
+
     /// Gives the network the active faults, and one that is just beginning.
     fn update_network(&self, machines: &mut Containers, new: Option<TimedFault>) {
         let all = machines.numbers();
@@ -303,6 +336,7 @@ impl FaultStep {
         match self {
             Self::Begin(fault) => fault.start,
             Self::End(fault) => fault.start + fault.length,
+            Self::Flush(_, time) => time,
         }
     }
 }
@@ -324,6 +358,10 @@ fn run_unless_off(machines: &mut Containers, node: NodeNumber, script: &str) {
         String::from_utf8_lossy(&output.stdout)
     );
 }
+
+const STATE_FAULTS: [FaultKind; 2] = [FaultKind::HungState, FaultKind::SlowState];
+/// Longer than a node waits for the write of a ring's sequence.
+const SLOW_WRITE: Duration = Duration::from_millis(300);
 
 /// Keeps `$unit` from being started early, by its own restart or by a unit that wants it.
 const HOLD: &str = r"
