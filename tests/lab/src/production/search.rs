@@ -5,6 +5,8 @@
 //! [`RoundOutcome::breaches`] is the judge.
 
 mod cluster;
+mod excuse;
+mod journal;
 mod outcome;
 mod play;
 
@@ -19,7 +21,8 @@ use fastrand::Rng;
 
 pub use self::{
     cluster::ClusterKind,
-    outcome::{Breach, Excuse, FaultCost, Overlap, PacemakerStall, RoundOutcome},
+    excuse::Excuse,
+    outcome::{Breach, FaultCost, Overlap, PacemakerStall, RoundOutcome},
 };
 use self::{outcome::AllowedLoss, play::Play};
 use super::{Fencing, Setup, Testbed};
@@ -84,7 +87,7 @@ impl FencingSearch {
         if setup.fencing != Fencing::Power {
             timeouts.extend([setup.watchdog(), eviction + setup.watchdog()]);
         }
-        let faults = if rng.u8(..6) == 0 {
+        let mut faults = if rng.u8(..6) == 0 {
             Round::draw_common_pause(rng.u64(..), nodes, &[eviction, after_eviction])
         } else {
             let mut round = Round::draw(rng.u64(..), nodes, &timeouts);
@@ -97,6 +100,7 @@ impl FencingSearch {
         } else {
             rng.u8(1..=nodes)
         };
+        faults.draw_state_dir(rng.u64(..), nodes);
         PlacedRound { writer, faults }
     }
 

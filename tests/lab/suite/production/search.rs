@@ -18,7 +18,7 @@ use lab::{
     Flavour,
     production::{
         Fencing, Setup, Topology, Tuning,
-        search::{Breach, ClusterKind, FaultCost, FencingSearch, Overlap, PlacedRound},
+        search::{Breach, ClusterKind, Excuse, FaultCost, FencingSearch, Overlap, PlacedRound},
     },
     sandbox::{Outcome, Test},
     system_tests,
@@ -134,8 +134,17 @@ fn random_faults_of_four_nodes_break_no_promise() {
 /// The limit of the guarantee, and why the guide gives a pair a fence agent or an sbd disk.
 fn only_diskless_sbd_has_two_writers_after_quorum_in_turn() {
     let round = "db:1 cut:1:12:0 cut:2:12:11.9 cut:1:40:23.8";
-    let clusters = ["sbd arbiter", "sbd-disk arbiter", "power arbiter"];
-    assert_kept(&clusters.map(|cluster| play(cluster, &[round])));
+    let all = ["sbd qdevice", "sbd-disk qdevice", "power qdevice"].map(|it| play(it, &[round]));
+    assert_kept(&all);
+    let [diskless, others @ ..] = all.each_ref().map(|series| &series.played[0]);
+    let outcome = &diskless.outcome;
+    assert!(
+        diskless.excuses.contains(&Excuse::QuorumInTurn),
+        "{outcome}"
+    );
+    for PlayedRound { outcome, .. } in others {
+        assert!(outcome.overlap.is_none(), "{outcome}");
+    }
 }
 
 fn a_common_pause_costs_no_node_under_diskless_sbd() {
@@ -219,9 +228,11 @@ fn a_controller_that_is_respawned_at_once_costs_no_node() {
 fn a_controller_that_is_respawned_late_resets_its_node() {
     let rounds = ["db:2 controld:2:8:0", "db:1 controld:1:20:0"];
     let series = play("sbd three", &rounds);
-    for PlayedRound { outcome, .. } in &series.played {
-        let overlap = outcome.overlap.unwrap_or_default();
-        assert!(overlap.length < Overlap::LENGTH_MAX, "{outcome}");
+    for PlayedRound { round, outcome, .. } in &series.played {
+        assert_eq!(outcome.lost, [round.writer].into(), "{round}: {outcome}");
+        // After this time, the test itself switches the node off.
+        let is_ended_by_node = |it: Overlap| it.length < Overlap::LENGTH_MAX;
+        assert!(outcome.overlap.is_none_or(is_ended_by_node), "{outcome}");
     }
     assert_kept(&[series]);
 }
@@ -342,13 +353,8 @@ fn the_given_rounds_break_no_promise() {
 }
 
 fn search(cluster: &str) -> RoundSeries {
-    let from = setting("FROM").unwrap_or(0);
     let mut series = RoundSeries::new(parse(cluster));
-    for seed in from..from + setting("SEEDS").unwrap_or(3) {
-        let round = series.cluster().draw(seed);
-        series.run(round);
-    }
-    series.finish();
+    series.search();
     if series.kind.flavour == Flavour::Ours {
         compare_with_corosync(&series);
     }

@@ -1,11 +1,17 @@
 //! What a round has cost, and whether it may cost that.
 
-use std::{cmp::Ordering, collections::BTreeSet, fmt, time::Duration};
+use std::{
+    cmp::Ordering,
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    time::{Duration, SystemTime},
+};
 
+use super::{Excuse, journal::RoundJournal};
 use crate::{
     NodeNumber,
     faults::{FaultKind, Round, STAGGER, TimedFault},
-    production::{Fencing, SLOW_STOP, Setup, Topology},
+    production::{Fencing, Setup, Topology},
 };
 
 /// What has happened in a round. Its text form is one line.
@@ -15,12 +21,14 @@ pub struct RoundOutcome {
     pub controller: NodeNumber,
     /// The nodes that were fenced or reset, numbered as in the round. A power loss does not count.
     pub lost: BTreeSet<NodeNumber>,
+    /// When each of them first went down.
+    pub(super) lost_at: BTreeMap<NodeNumber, SystemTime>,
     /// `Some` if two processes wrote at the same time.
     pub overlap: Option<Overlap>,
     /// Why the cluster needs an administrator.
     pub stuck: Option<String>,
-    /// `Some` if it is stuck, and a node's Pacemaker is in one of these states.
-    pub stall: Option<PacemakerStall>,
+    /// `Some` if it is stuck, and this node's Pacemaker is in one of these states.
+    pub stall: Option<(NodeNumber, PacemakerStall)>,
     /// From the writer's last write to the first one of its successor, if it got one.
     pub margin: Option<Duration>,
     /// The sum of the gaps of more than a second in which no node wrote.
@@ -29,6 +37,8 @@ pub struct RoundOutcome {
     pub has_new_view: bool,
     /// Whether a resource was stopped or started.
     pub has_resource_action: bool,
+    /// Empty if there is nothing to excuse.
+    pub(super) journal: RoundJournal,
 }
 
 /// The worst that a round has caused, in ascending order of harm.
@@ -51,7 +61,7 @@ pub enum FaultCost {
 }
 
 /// Two processes have written at the same time. The nodes are numbered as in the round.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub struct Overlap {
     /// The node of the process that should have stopped.
     pub old: NodeNumber,
@@ -59,18 +69,25 @@ pub struct Overlap {
     pub new: NodeNumber,
     /// The test ends it after [`Overlap::LENGTH_MAX`].
     pub length: Duration,
-    /// Whether the successor's half has had quorum, and the other half has regained it afterwards.
-    pub had_quorum_in_turn: bool,
+    /// The first write of the old process.
+    pub(super) old_since: SystemTime,
+    /// The first write of its successor.
+    pub(super) began: SystemTime,
 }
 
 impl Overlap {
     /// Enough for a node to reset itself when it hears of its own fencing.
     pub const LENGTH_MAX: Duration = Duration::from_secs(5);
+
+    /// Whether only the old process wrote at this time. No other event can have caused the overlap.
+    pub(super) fn is_preceded_by(self, time: SystemTime) -> bool {
+        (self.old_since..self.began).contains(&time)
+    }
 }
 
 /// A state that Pacemaker does not leave by itself. `docs/reference/upstream.md` describes each, and
 /// how it occurs with corosync.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum PacemakerStall {
     /// After a crash of the CIB manager, `pacemakerd` has not respawned all of its children.
     NotRespawned,
@@ -78,19 +95,6 @@ pub enum PacemakerStall {
     ReleasingDc,
     /// The controller has delayed the join of a node that it was fencing, and has not completed it.
     FinalizingJoin,
-}
-
-/// Why the guarantee does not cover a round.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Excuse {
-    /// Two halves had quorum in turn. Under diskless sbd, that ended sbd's countdown, but not the other half's wait.
-    QuorumInTurn,
-    /// One of Pacemaker's daemons has crashed on the old writer's node. If the others take that for
-    /// a failure of the node, diskless sbd there need not notice it. During a stop of Pacemaker,
-    /// any fencing can fail.
-    InsidePacemaker,
-    /// The cluster has not recovered. This never excuses two writers.
-    Stall(PacemakerStall),
 }
 
 /// A promise that a round has broken.
@@ -111,8 +115,8 @@ pub(super) enum AllowedLoss {
     Only(BTreeSet<NodeNumber>),
     /// Any nodes, up to this number. For example, neither half of a split can tell which has the fault.
     AtMost(usize),
-    /// The nodes without a fault have no quorum.
-    All,
+    /// The nodes without a fault may lose their majority. Each one that is lost must have logged that.
+    WithoutMajority,
 }
 
 impl RoundOutcome {
@@ -122,54 +126,60 @@ impl RoundOutcome {
         let is_loss_allowed = match AllowedLoss::of(setup, faults) {
             AllowedLoss::Only(victims) => self.lost.is_subset(&victims),
             AllowedLoss::AtMost(count) => self.lost.len() <= count,
-            AllowedLoss::All => true,
+            AllowedLoss::WithoutMajority => self
+                .healthy_losses(faults)
+                .all(|(node, time)| self.journal.had_no_majority(setup, node, time)),
         };
         let mut breaches = Vec::new();
-        if self.overlap.is_some() && self.excuse_for_overlap(setup, faults).is_none() {
+        if self.overlap.is_some() && self.excuse_for_overlap(setup).is_none() {
             breaches.push(Breach::TwoWriters);
         }
         if !is_loss_allowed {
             breaches.push(Breach::HealthyNodeLost);
         }
-        if self.stuck.is_some() && self.excuse_for_stall(faults).is_none() {
+        if self.stuck.is_some() && self.excuse_for_stall(setup).is_none() {
             breaches.push(Breach::NoRecovery);
         }
         breaches
     }
 
-    /// `None` unless there were two writers, or there was no recovery, beyond the guarantee.
+    /// The limits of the guarantee that the round has met.
     #[must_use]
-    pub fn excuse(&self, setup: Setup, faults: &Round) -> Option<Excuse> {
-        self.excuse_for_overlap(setup, faults)
-            .or_else(|| self.excuse_for_stall(faults))
+    pub fn excuses(&self, setup: Setup, faults: &Round) -> Vec<Excuse> {
+        let lacked_majority = AllowedLoss::of(setup, faults) == AllowedLoss::WithoutMajority
+            && self
+                .healthy_losses(faults)
+                .any(|(node, time)| self.journal.had_no_majority(setup, node, time));
+        let excuses = [
+            self.excuse_for_overlap(setup),
+            self.excuse_for_stall(setup),
+            lacked_majority.then_some(Excuse::NoMajority),
+        ];
+        excuses.into_iter().flatten().collect()
     }
 
-    fn excuse_for_stall(&self, faults: &Round) -> Option<Excuse> {
-        let stall = self.stall?;
-        // Without that crash, a missing child would more likely be the daemon's fault.
-        let kills_cib = |it: &TimedFault| it.kind == FaultKind::ChildCrash("pacemaker-based");
-        if stall == PacemakerStall::NotRespawned && !faults.0.iter().any(kills_cib) {
-            return None;
-        }
-        Some(Excuse::Stall(stall))
+    fn excuse_for_stall(&self, setup: Setup) -> Option<Excuse> {
+        let (node, stall) = self.stall?;
+        let is_known = self.journal.explains_stall(setup, node, stall);
+        is_known.then_some(Excuse::Stall(stall))
     }
 
-    fn excuse_for_overlap(&self, setup: Setup, faults: &Round) -> Option<Excuse> {
-        let overlap = self.overlap?;
-        if kills_stopping_pacemaker(faults, overlap.old) {
-            return Some(Excuse::InsidePacemaker);
-        }
-        if setup.fencing != Fencing::DisklessSbd {
-            return None;
-        }
-        if overlap.had_quorum_in_turn {
-            return Some(Excuse::QuorumInTurn);
-        }
-        let has_crashed = faults.0.iter().any(|fault| match fault.kind {
-            FaultKind::ChildCrash(_) => fault.node == overlap.old,
-            kind => kind == FaultKind::DcCrash,
-        });
-        has_crashed.then_some(Excuse::InsidePacemaker)
+    fn excuse_for_overlap(&self, setup: Setup) -> Option<Excuse> {
+        self.journal.excuse_for_overlap(setup, self.overlap?)
+    }
+
+    /// The nodes that were lost without a fault of their own, and when.
+    fn healthy_losses(&self, faults: &Round) -> impl Iterator<Item = (NodeNumber, SystemTime)> {
+        let faults = faults.harmful();
+        let is_healthy = move |&(node, time): &(NodeNumber, SystemTime)| {
+            !faults.0.iter().any(|fault| match fault.kind {
+                FaultKind::DeadSwitch | FaultKind::Split => false,
+                FaultKind::DcCrash => self.journal.controller_crashes(node).any(|it| it < time),
+                _ => fault.node == node,
+            })
+        };
+        let losses = self.lost_at.iter().map(|(&node, &time)| (node, time));
+        losses.filter(is_healthy)
     }
 
     /// What these faults have cost, whether or not that breaks a promise.
@@ -178,7 +188,7 @@ impl RoundOutcome {
         // Behind a dead switch, each node is as healthy as the others.
         let is_victim = |&node: &NodeNumber| {
             let hits = |it: &TimedFault| it.node == node && it.kind != FaultKind::DeadSwitch;
-            faults.0.iter().any(hits)
+            faults.harmful().0.iter().any(hits)
         };
         if self.overlap.is_some() {
             FaultCost::TwoWriters
@@ -207,11 +217,15 @@ impl RoundOutcome {
 
 impl AllowedLoss {
     pub(super) fn of(setup: Setup, round: &Round) -> Self {
+        let round = &round.harmful();
         if is_short_common_pause(setup, round) {
             return Self::Only(BTreeSet::new());
         }
         let faults = || round.0.iter().copied();
         let nodes = setup.node_count();
+        if round.0.is_empty() {
+            return Self::Only(BTreeSet::new());
+        }
         if faults().all(|fault| fault.kind == FaultKind::DcCrash) {
             // Pacemaker may fence a DC that has failed, but the fault must not take one after the other.
             return Self::AtMost(1);
@@ -223,33 +237,15 @@ impl AllowedLoss {
         }
         if faults().any(|fault| splits_in_halves(setup, fault)) {
             // Another fault may hit the winner.
-            return Self::All;
+            return Self::WithoutMajority;
         }
         let victims: BTreeSet<_> = faults().flat_map(|fault| fault.victims(nodes)).collect();
         if victims.len() <= usize::from(nodes / 2) {
             Self::Only(victims)
         } else {
-            Self::All
+            Self::WithoutMajority
         }
     }
-}
-
-/// The others then take the lost controller for one that has finished, and fence nobody.
-fn kills_stopping_pacemaker(round: &Round, node: NodeNumber) -> bool {
-    let faults = || round.0.iter().filter(|it| it.node == node);
-    let is_stopping_at = |time| {
-        faults().any(|it| {
-            matches!(it.kind, FaultKind::ApplicationRestart | FaultKind::Restart)
-                && (it.start..it.start + SLOW_STOP).contains(&time)
-        })
-    };
-    faults().any(|it| {
-        let is_kill = matches!(
-            it.kind,
-            FaultKind::ApplicationCrash | FaultKind::ChildCrash(_)
-        );
-        is_kill && is_stopping_at(it.start)
-    })
 }
 
 fn splits_in_halves(setup: Setup, fault: TimedFault) -> bool {
@@ -309,74 +305,15 @@ mod tests {
     }
 
     #[test]
-    fn two_writers_are_excused_only_by_a_limit_of_the_guarantee() {
-        use Excuse::{InsidePacemaker, QuorumInTurn};
-        let during_stop = "app-restart:1:9:0 app-crash:1:9:8";
-        for (cluster, faults, had_quorum_in_turn, excuse) in [
-            ("sbd arbiter", "cut:1:9:0", true, Some(QuorumInTurn)),
-            ("sbd arbiter", "cut:1:9:0", false, None),
-            ("sbd-disk arbiter", "cut:1:9:0", true, None),
-            ("sbd three", "controld:1:3:0", false, Some(InsidePacemaker)),
-            ("sbd three", "controld:2:3:0 cut:1:9:0", false, None),
-            ("power three", "controld:1:3:0", false, None),
-            ("power three", during_stop, false, Some(InsidePacemaker)),
-            ("sbd three", "app-crash:1:9:0", false, None),
-            (
-                "sbd three",
-                "app-restart:2:9:0 app-crash:1:9:8",
-                false,
-                None,
-            ),
-            (
-                "sbd three",
-                "app-restart:1:30:0 app-crash:1:9:20",
-                false,
-                None,
-            ),
-        ] {
-            let outcome = RoundOutcome {
-                overlap: Some(Overlap {
-                    old: 1,
-                    had_quorum_in_turn,
-                    ..Overlap::default()
-                }),
-                ..RoundOutcome::default()
-            };
-            let found = outcome.excuse(setup(cluster), &faults.parse().unwrap());
-            assert_eq!(found, excuse, "{cluster} {faults}");
-        }
-    }
-
-    #[test]
-    fn a_stall_of_pacemaker_excuses_only_the_missing_recovery() {
-        use Breach::{NoRecovery, TwoWriters};
-        use PacemakerStall::{NotRespawned, ReleasingDc};
-        let overlap = Some(Overlap::default());
-        for (faults, stall, overlap, breaches) in [
-            ("based:1:0:0", Some(NotRespawned), None, &[][..]),
-            ("based:1:0:0", None, None, &[NoRecovery]),
-            ("crash:1:2:0", Some(NotRespawned), None, &[NoRecovery]),
-            ("switch:1:10:0", Some(ReleasingDc), None, &[]),
-            ("switch:1:10:0", Some(ReleasingDc), overlap, &[TwoWriters]),
-        ] {
-            let outcome = RoundOutcome {
-                stuck: Some("the resource does not write".to_owned()),
-                stall,
-                overlap,
-                ..RoundOutcome::default()
-            };
-            let found = outcome.breaches(setup("power two"), &faults.parse().unwrap());
-            assert_eq!(found, breaches, "{faults} {stall:?}");
-        }
-    }
-
-    #[test]
     fn a_round_may_cost_only_the_nodes_that_its_faults_justify() {
         let pause = "freeze:1:9:0 freeze:2:10:0 freeze:3:12:0";
         for (cluster, faults, lost, is_allowed) in [
             ("sbd three", "cut:1:9:0", &[1][..], true),
             ("sbd three", "cut:1:9:0 crash:1:2:1", &[2], false),
-            ("sbd three", "cut:1:9:0 crash:3:2:1", &[1, 2, 3], true),
+            ("sbd three", "cut:1:9:0 crash:3:2:1", &[1, 3], true),
+            ("sbd three", "cut:1:9:0 crash:3:2:1", &[1, 2, 3], false),
+            ("sbd arbiter", "state:2:9:0 cut:1:9:0", &[2], false),
+            ("sbd arbiter", "slow:2:9:0", &[2], false),
             ("sbd five", "cut:1:9:0 crash:3:2:1", &[2], false),
             ("sbd three", "controld:2:0:0", &[1], false),
             ("sbd three", "dc:1:20:0", &[1, 2], false),
@@ -392,6 +329,10 @@ mod tests {
         ] {
             let outcome = RoundOutcome {
                 lost: lost.iter().copied().collect(),
+                lost_at: lost
+                    .iter()
+                    .map(|&it| (it, SystemTime::UNIX_EPOCH))
+                    .collect(),
                 ..RoundOutcome::default()
             };
             let breaches = outcome.breaches(setup(cluster), &faults.parse().unwrap());

@@ -4,10 +4,13 @@ use std::{
     fs,
     process::Stdio,
     thread,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant, SystemTime},
 };
 
-use super::{Overlap, PacemakerStall, PlacedRound, RoundOutcome, node_of, outcome::AllowedLoss};
+use super::{
+    Overlap, PacemakerStall, PlacedRound, RoundOutcome, journal::RoundJournal, node_of,
+    outcome::AllowedLoss,
+};
 use crate::{
     NodeNumber,
     faults::{FaultKind, Injection, Round, TimedFault},
@@ -59,20 +62,16 @@ impl<'a> Play<'a> {
         for fault in &round.faults.0 {
             if fault.kind == FaultKind::PowerLoss {
                 self.outcome.lost.remove(&fault.node);
+                self.outcome.lost_at.remove(&fault.node);
             }
         }
         if let [old, new, ..] = self.testbed.disk.writers()[earlier_writers..] {
             self.outcome.margin = new.first_write.duration_since(old.last_write).ok();
         }
-        result?;
-        if let Some(mut overlap) = self.outcome.overlap {
-            let [old, new] = [overlap.old, overlap.new].map(|node| self.machine_of(node));
-            let evicted = self.quorum_of_half(new, "acquired|retained", start);
-            overlap.had_quorum_in_turn =
-                evicted.is_some_and(|time| self.quorum_of_half(old, "acquired", time).is_some());
-            self.outcome.overlap = Some(overlap);
+        if result.is_err() || self.outcome.overlap.is_some() || !self.outcome.lost.is_empty() {
+            self.outcome.journal = self.read_journal(start);
         }
-        Ok(())
+        result
     }
 
     /// Waits until the cluster is healthy, and no reset can follow.
@@ -101,26 +100,11 @@ impl<'a> Play<'a> {
         self.testbed.nodes.iter().map(view).collect()
     }
 
-    /// When a machine's controller first logged such an event of quorum `after` a time, in a view
-    /// with exactly half of the nodes.
-    fn quorum_of_half(
-        &self,
-        machine: NodeNumber,
-        events: &str,
-        after: SystemTime,
-    ) -> Option<SystemTime> {
-        let nodes = self.testbed.setup.node_count();
-        if !nodes.is_multiple_of(2) {
-            return None;
-        }
-        let script = format!(
-            "grep -aE 'Quorum ({events}) .*members={}$' /var/log/pacemaker/pacemaker.log |
-             cut -d ' ' -f 1-3 | date -f - +%s%3N",
-            nodes / 2
-        );
-        let times = self.testbed.machines.run(machine, &script);
-        let parse = |line: &str| UNIX_EPOCH + Duration::from_millis(line.parse().expect("a time"));
-        times.lines().map(parse).find(|&time| time > after)
+    fn read_journal(&self, since: SystemTime) -> RoundJournal {
+        let script = RoundJournal::script(since);
+        let read = |&machine: &NodeNumber| self.testbed.machines.read_logs(machine, &script);
+        let text: String = self.testbed.nodes.iter().map(read).collect();
+        RoundJournal::parse(&text, since, |machine| self.node_of(machine))
     }
 
     /// Returns when all faults have ended.
@@ -177,12 +161,12 @@ impl<'a> Play<'a> {
     }
 
     /// Only a node whose daemon answers counts, because Pacemaker rightly waits for any other.
-    fn find_stall(&mut self) -> Option<PacemakerStall> {
+    fn find_stall(&mut self) -> Option<(NodeNumber, PacemakerStall)> {
         for node in self.testbed.live_nodes() {
             for (script, stall) in STALLS {
                 let script = format!("{} && {script}", HAS_ALL_VOTES.trim_end());
                 if self.check(node, &script, "no stall").is_ok() {
-                    return Some(stall);
+                    return Some((self.node_of(node), stall));
                 }
             }
         }
@@ -198,7 +182,8 @@ impl<'a> Play<'a> {
             Fencing::DisklessSbd | Fencing::SbdWithDisk => FENCING_START_MAX + setup.reset_wait(),
         };
         let live = self.testbed.live_nodes().len();
-        let may_lack_quorum = *allowed == AllowedLoss::All || live < self.testbed.down.len();
+        let may_lack_quorum =
+            *allowed == AllowedLoss::WithoutMajority || live < self.testbed.down.len();
         live == 0 || (may_lack_quorum && self.last_fault.elapsed() > boot_time)
     }
 
@@ -259,6 +244,10 @@ impl<'a> Play<'a> {
                 Violation::HealthyNodeDown(machine) => {
                     let node = self.node_of(machine);
                     self.outcome.lost.insert(node);
+                    self.outcome
+                        .lost_at
+                        .entry(node)
+                        .or_insert_with(SystemTime::now);
                     self.last_fault = Instant::now();
                 }
                 Violation::TwoWriters(old, new) => {
@@ -268,7 +257,8 @@ impl<'a> Play<'a> {
                         old: self.node_of(old.node),
                         new: self.node_of(new.node),
                         length,
-                        had_quorum_in_turn: false,
+                        old_since: old.first_write,
+                        began: new.first_write,
                     });
                     // It might never stop by itself.
                     if length >= Overlap::LENGTH_MAX {
@@ -302,10 +292,10 @@ const BOOTS_MAX: u32 = 3;
 /// Whether systemd has finished all stops and starts.
 const HAS_NO_JOBS: &str = "! systemctl list-jobs | grep -e corosync -e pacemaker";
 
-/// Each script succeeds on a node that has this stall.
+/// Each script succeeds on a node that is in this state. The judge looks for its cause.
 const STALLS: [(&str, PacemakerStall); 3] = [
     (
-        "pidof pacemakerd && journalctl --boot --unit pacemaker | grep 'Not respawning' && \
+        "pidof pacemakerd && \
          ! { pidof pacemaker-attrd && pidof pacemaker-controld && pidof pacemaker-fenced; }",
         PacemakerStall::NotRespawned,
     ),
@@ -315,8 +305,7 @@ const STALLS: [(&str, PacemakerStall); 3] = [
         PacemakerStall::ReleasingDc,
     ),
     (
-        "timeout 5 crmadmin --status $(uname -n) | grep S_FINALIZE_JOIN && \
-         journalctl --boot --unit pacemaker | grep 'finalization while transition in progress'",
+        "timeout 5 crmadmin --status $(uname -n) | grep S_FINALIZE_JOIN",
         PacemakerStall::FinalizingJoin,
     ),
 ];

@@ -2,6 +2,7 @@
 
 use std::{env, str::FromStr, time::Instant};
 
+use histories::SearchTally;
 use lab::{
     Flavour,
     production::search::{Breach, ClusterKind, Excuse, FencingSearch, PlacedRound, RoundOutcome},
@@ -15,13 +16,15 @@ pub(super) struct RoundSeries {
     /// `None` until a round needs it, and again after it has not recovered.
     cluster: Option<FencingSearch>,
     pub(super) played: Vec<PlayedRound>,
+    /// `Some` if the rounds are random ones.
+    tally: Option<SearchTally<Excuse>>,
 }
 
 pub(super) struct PlayedRound {
     pub(super) round: PlacedRound,
     pub(super) outcome: RoundOutcome,
     pub(super) breaches: Vec<Breach>,
-    excuse: Option<Excuse>,
+    pub(super) excuses: Vec<Excuse>,
 }
 
 impl RoundSeries {
@@ -30,6 +33,7 @@ impl RoundSeries {
             kind,
             cluster: None,
             played: Vec::new(),
+            tally: None,
         }
     }
 
@@ -46,16 +50,18 @@ impl RoundSeries {
         let outcome = cluster.run(&round);
         let seconds = start.elapsed().as_secs();
         let breaches = outcome.breaches(kind.setup(), &round.faults);
-        let excuse = outcome.excuse(kind.setup(), &round.faults);
+        let excuses = outcome.excuses(kind.setup(), &round.faults);
 
         let case = format!("{kind} {round}");
         let line = format!("{time} {case:64} {seconds:3} s, {outcome}");
-        match excuse {
-            _ if !breaches.is_empty() => log(&format!("{line}: BROKEN {breaches:?}")),
-            Some(excuse) => log(&format!("{line}: EXCUSED ({excuse:?})")),
-            None => log(&format!("{line}: ok")),
+        if !breaches.is_empty() {
+            log(&format!("{line}: BROKEN {breaches:?}"));
+        } else if !excuses.is_empty() {
+            log(&format!("{line}: EXCUSED {excuses:?}"));
+        } else {
+            log(&format!("{line}: ok"));
         }
-        if !breaches.is_empty() || excuse.is_some() {
+        if !breaches.is_empty() || !excuses.is_empty() {
             log(&format!("    repeat: {}", repeat_command(&case)));
             let suffix = format!(".{}", time.replace(':', ""));
             cluster.testbed.machines.keep_logs(&suffix);
@@ -67,9 +73,27 @@ impl RoundSeries {
             round,
             outcome: outcome.clone(),
             breaches,
-            excuse,
+            excuses,
         });
         outcome
+    }
+
+    /// Plays the random rounds that `FROM` and `SEEDS` select, and stops the cluster.
+    pub(super) fn search(&mut self) {
+        let mut tally = SearchTally::from_env(3);
+        for seed in tally.seeds() {
+            let round = self.cluster().draw(seed);
+            self.run(round);
+            let played = self.played.last().expect("it was just played");
+            if played.breaches.is_empty() {
+                tally.pass(seed, played.excuses.iter().copied());
+            } else {
+                tally.fail(seed);
+            }
+        }
+        self.finish();
+        log(&format!("{}: {tally}", self.kind));
+        self.tally = Some(tally);
     }
 
     /// Stops the cluster. Its journals are kept if it has lost a node, to explain a comparison.
@@ -98,7 +122,7 @@ impl RoundSeries {
             with(Breach::HealthyNodeLost),
             with(Breach::TwoWriters),
             with(Breach::NoRecovery),
-            self.count(|it| it.excuse.is_some()),
+            self.count(|it| !it.excuses.is_empty()),
         ));
     }
 
@@ -122,6 +146,9 @@ pub(super) fn assert_kept(all: &[RoundSeries]) {
         for played in series.played.iter().filter(|it| !it.breaches.is_empty()) {
             let command = repeat_command(&format!("{} {}", series.kind, played.round));
             failures.push(format!("{:?}; repeat: {command}", played.breaches));
+        }
+        if let Some(tally) = series.tally.as_ref().filter(|it| !it.has_passed()) {
+            failures.push(format!("{}: {tally}", series.kind));
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
