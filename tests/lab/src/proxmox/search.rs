@@ -5,6 +5,7 @@
 //! lack no acknowledged write. No lock may have been granted twice.
 
 mod excuse;
+mod groups;
 mod verdict;
 
 use std::{
@@ -14,11 +15,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use self::excuse::RoundHistory;
 pub use self::{
     excuse::Excuse,
     verdict::{RoundReport, RoundVerdict},
 };
+use self::{excuse::RoundHistory, groups::GroupLog};
 use super::{LIST_WRITES, Setup, Testbed, writes::WriteLog};
 use crate::{
     Flavour, HANG, NodeNumber,
@@ -42,6 +43,8 @@ pub enum ClusterShape {
     Arbiter,
     /// Four nodes and corosync-qnetd.
     Four,
+    /// Four nodes and an arbiter.
+    ArbiterFour,
 }
 
 /// A cluster that goes through one round after the other.
@@ -63,12 +66,13 @@ struct AgreedFiles {
 }
 
 impl ClusterShape {
-    /// All shapes.
-    pub const ALL: [Self; 5] = [
+    /// All shapes. No name begins with an earlier one.
+    pub const ALL: [Self; 6] = [
         Self::Three,
         Self::Four,
         Self::Five,
         Self::Qdevice,
+        Self::ArbiterFour,
         Self::Arbiter,
     ];
 
@@ -81,13 +85,14 @@ impl ClusterShape {
             Self::Five => "five",
             Self::Qdevice => "qdevice",
             Self::Arbiter => "arbiter",
+            Self::ArbiterFour => "arbiter-four",
         }
     }
 
     fn nodes(self) -> NodeNumber {
         match self {
             Self::Three => 3,
-            Self::Four => 4,
+            Self::Four | Self::ArbiterFour => 4,
             Self::Five => 5,
             Self::Qdevice | Self::Arbiter => 2,
         }
@@ -113,7 +118,7 @@ impl WriteSearch {
         bed.machines.network().split_batches();
         match shape {
             ClusterShape::Qdevice | ClusterShape::Four => bed.add_qdevice(),
-            ClusterShape::Arbiter => bed.add_arbiter(),
+            ClusterShape::Arbiter | ClusterShape::ArbiterFour => bed.add_arbiter(),
             ClusterShape::Three | ClusterShape::Five => {}
         }
         // The search judges both itself, so that it can go on after a failure.
@@ -133,7 +138,9 @@ impl WriteSearch {
     pub fn draw(&self, seed: u64) -> Round {
         // Otherwise all shapes would get the same kinds of faults.
         let seed = seed ^ ((self.shape as u64) << 56);
-        Round::draw(seed, self.shape.nodes(), &self.timeouts)
+        let mut round = Round::draw(seed, self.shape.nodes(), &self.timeouts);
+        round.draw_state_dir(!seed, self.shape.nodes());
+        round
     }
 
     /// Causes the faults, and judges what the writers have seen.
@@ -175,6 +182,7 @@ impl WriteSearch {
         writes.sort_by_key(|write| write.end_ns);
         let history = RoundHistory {
             nodes: self.shape.nodes(),
+            groups: self.read_groups(writes.first().map_or(start_ns, |it| it.start_ns)),
             start_ns,
             faults,
             writes,
@@ -183,9 +191,19 @@ impl WriteSearch {
         Ok(RoundReport {
             verdict: RoundVerdict::of(&history, &files.present, vanished),
             writes: history.writes.len(),
+            downtime: history.downtime(),
             healthy_gap,
             recovery,
         })
+    }
+
+    fn read_groups(&self, since_ns: u64) -> GroupLog {
+        let mut groups = GroupLog::default();
+        for node in self.bed.nodes() {
+            let journal = self.bed.machines.read_logs(node, GroupLog::SCRIPT);
+            groups.read(node, &journal, since_ns);
+        }
+        groups
     }
 
     /// Waits until each node has begun and completed a write, and has got a lock.

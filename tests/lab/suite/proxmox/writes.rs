@@ -5,12 +5,13 @@
 
 use std::{env, process::Command, time::Duration};
 
+use histories::SearchTally;
 use lab::{
     Flavour, NodeNumber,
     faults::Round,
     proxmox::{
         Setup, Testbed,
-        search::{ClusterShape, RoundVerdict, WriteSearch},
+        search::{ClusterShape, RoundReport, RoundVerdict, WriteSearch},
     },
     sandbox::Test,
     system_tests,
@@ -31,6 +32,7 @@ pub(super) fn tests() -> Vec<Test> {
         [MACHINES, DISKS] an_old_vote_of_a_qdevice_allows_no_write,
         [MACHINES, DISKS] a_merge_before_the_vote_of_a_qdevice_loses_no_write,
         [MACHINES, DISKS] random_faults_with_an_arbiter_lose_no_write,
+        [MACHINES, DISKS] random_faults_with_four_nodes_and_an_arbiter_lose_no_write,
         [MACHINES, DISKS] random_faults_are_measured_on_corosync,
         [MACHINES, DISKS] an_outdated_pmxcfs_never_writes_alone,
         [MACHINES, DISKS] a_writer_that_is_cut_off_loses_no_write,
@@ -57,6 +59,10 @@ fn random_faults_with_a_qdevice_lose_no_write() {
 
 fn random_faults_with_an_arbiter_lose_no_write() {
     search(Flavour::Ours, ClusterShape::Arbiter);
+}
+
+fn random_faults_with_four_nodes_and_an_arbiter_lose_no_write() {
+    search(Flavour::Ours, ClusterShape::ArbiterFour);
 }
 
 fn random_faults_are_measured_on_corosync() {
@@ -209,13 +215,19 @@ fn the_given_rounds_lose_no_write() {
 }
 
 fn search(flavour: Flavour, shape: ClusterShape) {
-    let from = setting("FROM").unwrap_or(0);
+    let mut tally = SearchTally::from_env(3);
     let mut series = RoundSeries::new(flavour, shape);
-    for seed in from..from + setting("SEEDS").unwrap_or(3) {
+    for seed in tally.seeds() {
         let round = series.cluster().draw(seed);
-        series.run(&round);
+        match series.run(&round).map(|report| report.verdict) {
+            Some(RoundVerdict::Kept) => tally.pass(seed, None),
+            Some(RoundVerdict::Excused(excuses, _)) => tally.pass(seed, excuses),
+            Some(RoundVerdict::Broken(_)) | None => tally.fail(seed),
+        }
     }
+    log(&format!("{}: {tally}", series.name()));
     series.finish();
+    assert!(tally.has_passed() || flavour == Flavour::Debian, "{tally}");
 }
 
 /// Runs the first three rounds, or all with `FULL=1`. None may need an excuse.
@@ -243,6 +255,9 @@ struct RoundSeries {
     excused: u32,
     lost: u32,
     stuck: u32,
+    /// The time in which no node wrote, and its part in the rounds with a single fault.
+    downtime: Duration,
+    downtime_of_single_faults: Duration,
 }
 
 impl RoundSeries {
@@ -255,6 +270,8 @@ impl RoundSeries {
             excused: 0,
             lost: 0,
             stuck: 0,
+            downtime: Duration::ZERO,
+            downtime_of_single_faults: Duration::ZERO,
         }
     }
 
@@ -263,7 +280,8 @@ impl RoundSeries {
             .get_or_insert_with(|| WriteSearch::start(self.flavour, self.shape))
     }
 
-    fn run(&mut self, round: &Round) {
+    /// `None` if the cluster has not recovered.
+    fn run(&mut self, round: &Round) -> Option<RoundReport> {
         let case = format!("{} {round}", self.name());
         let cluster = self.cluster();
         let time = time_of_day();
@@ -272,10 +290,15 @@ impl RoundSeries {
             Ok(report) => log(&format!("{time} {case:52} {report}")),
             Err(reason) => log(&format!("{time} {case:52} STUCK {reason}")),
         }
-        let verdict = result.map(|report| report.verdict);
-        if verdict != Ok(RoundVerdict::Kept) {
+        let downtime = result.as_ref().map_or(Duration::ZERO, |it| it.downtime);
+        let verdict = result.as_ref().map(|report| &report.verdict);
+        if verdict != Ok(&RoundVerdict::Kept) {
             cluster.keep_logs(&format!(".{}", time.replace(':', "")));
             log(&format!("    repeat: {}", command_for(STAGE, &case)));
+        }
+        self.downtime += downtime;
+        if round.harmful().0.len() == 1 {
+            self.downtime_of_single_faults += downtime;
         }
         match verdict {
             Ok(RoundVerdict::Kept) => self.kept += 1,
@@ -286,6 +309,7 @@ impl RoundSeries {
                 self.cluster = None;
             }
         }
+        result.ok()
     }
 
     fn finish(&mut self) {
@@ -298,9 +322,12 @@ impl RoundSeries {
             ..
         } = *self;
         let summary = format!(
-            "{}: {} rounds, {lost} with a lost write, {stuck} without recovery, {excused} excused",
+            "{}: {} rounds, {lost} with a lost write, {stuck} without recovery, {excused} excused; \
+             nobody could write for {:.1} s ({:.1} s after single faults)",
             self.name(),
-            kept + excused + lost + stuck
+            kept + excused + lost + stuck,
+            self.downtime.as_secs_f64(),
+            self.downtime_of_single_faults.as_secs_f64()
         );
         log(&summary);
         assert!(

@@ -1,8 +1,13 @@
 //! The limits of the guarantee that no acknowledged write is lost.
 //!
-//! Each excuse needs a fault of the writer's node and another fault elsewhere. So a single fault is
-//! never excused.
+//! Each excuse needs its events: the group in which the write was acknowledged, from the journal of
+//! its node, and the faults at the times at which they really struck.
 
+use std::{collections::BTreeSet, time::Duration};
+
+use histories::LimitedExcuse;
+
+use super::groups::GroupLog;
 use crate::{
     NodeNumber,
     faults::{FaultKind, FaultSpan},
@@ -10,18 +15,28 @@ use crate::{
 };
 
 /// Why the guarantee does not cover a write.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Excuse {
-    /// The writer failed, and a quorum of the others had not stored the write: at least one crashed
-    /// or hung while it was sent, and the rest were away.
+    /// The writer failed, and a quorum of the others had not stored the write: at least one member
+    /// of its group crashed or hung while it was sent, and the rest were away.
     NeverStored,
     /// Two halves wrote with the vote of the device, one after the other, and did not meet in between.
     QuorumInTurn,
 }
 
+impl LimitedExcuse for Excuse {
+    fn per_mille_max(self) -> u64 {
+        match self {
+            Self::NeverStored => 100,
+            Self::QuorumInTurn => 450,
+        }
+    }
+}
+
 /// What happened in one round.
 pub(super) struct RoundHistory {
     pub(super) nodes: NodeNumber,
+    pub(super) groups: GroupLog,
     pub(super) start_ns: u64,
     pub(super) faults: Vec<FaultSpan>,
     /// In the order of their acknowledgements.
@@ -30,10 +45,20 @@ pub(super) struct RoundHistory {
 
 impl RoundHistory {
     pub(super) fn excuse(&self, lost: &AcknowledgedWrite) -> Option<Excuse> {
-        if halves(self.nodes).any(|half| self.was_written_in_turn(lost, half)) {
+        if self.was_written_in_turn(lost) {
             return Some(Excuse::QuorumInTurn);
         }
         self.was_never_stored(lost).then_some(Excuse::NeverStored)
+    }
+
+    /// The sum of the gaps in which no node wrote.
+    pub(super) fn downtime(&self) -> Duration {
+        let ends = self
+            .writes
+            .iter()
+            .map(|write| write.end_ns.max(self.start_ns));
+        let gaps = ends.clone().zip(ends.skip(1)).map(|(one, next)| next - one);
+        Duration::from_nanos(gaps.filter(|&gap| gap > GAP_MAX_NS).sum())
     }
 
     /// Whether a write that was kept lies between two lost ones of another node. Both sides have
@@ -53,16 +78,27 @@ impl RoundHistory {
     }
 
     fn was_never_stored(&self, lost: &AcknowledgedWrite) -> bool {
-        let mut own_faults = self.faults_of(lost.node);
-        if !own_faults.any(|span| span.end_ns > lost.start_ns) {
+        let own_faults = self.faults_of(lost.node);
+        let own_faults = own_faults.filter(|span| span.end_ns > lost.start_ns);
+        let Some(failed_ns) = own_faults.map(|span| span.start_ns).min() else {
             return false;
-        }
+        };
         let mut interrupted = 0;
         let mut away = 0;
         for node in (1..=self.nodes).filter(|&node| node != lost.node) {
-            if self.faults_of(node).any(|span| interrupts(span, lost)) {
+            // A node that has written beside the writer again has got its database.
+            let has_caught_up = self.writes.iter().any(|it| {
+                it.node == node && lost.end_ns < it.start_ns && it.end_ns + MARGIN_NS < failed_ns
+            });
+            if has_caught_up {
+                continue;
+            }
+            let is_member = |group: &BTreeSet<NodeNumber>| group.contains(&node);
+            if self.groups_of(lost).any(is_member)
+                && self.faults_of(node).any(|span| interrupts(span, lost))
+            {
                 interrupted += 1;
-            } else if self.faults_of(node).any(|span| is_away(span, lost)) {
+            } else if !self.groups_of(lost).all(is_member) {
                 away += 1;
             }
         }
@@ -71,51 +107,26 @@ impl RoundHistory {
         interrupted > 0 && interrupted + away >= quorum
     }
 
-    /// At the merge, pmxcfs keeps the longer of two turns, so the write may belong to either.
-    fn was_written_in_turn(&self, lost: &AcknowledgedWrite, half: &[NodeNumber]) -> bool {
-        let side = |write: &AcknowledgedWrite| half.contains(&write.node);
-        let writes: Vec<_> = self
+    /// Whether a half has acknowledged the write, and the other half has written before or after
+    /// it, with no write of a larger group in between. pmxcfs keeps the longer of two turns.
+    fn was_written_in_turn(&self, lost: &AcknowledgedWrite) -> bool {
+        let halves_of = |write| {
+            let groups = self.groups_of(write);
+            groups.filter(|group| 2 * group.len() == usize::from(self.nodes))
+        };
+        let (earlier, later) = self
             .writes
-            .iter()
-            .filter(|write| !write.is_lock())
-            .collect();
-        let turns: Vec<_> = writes
-            .chunk_by(|one, other| side(one) == side(other))
-            .collect();
-        turns.windows(2).any(|pair| {
-            let [first, second] = [pair[0], pair[1]];
-            let start_ns = first[0].end_ns.saturating_sub(MARGIN_NS);
-            let end_ns = second[second.len() - 1].end_ns + MARGIN_NS;
-            if !(start_ns..end_ns).contains(&lost.end_ns) {
-                return false;
-            }
-            let mut earlier = writes.iter().filter(|it| it.end_ns < second[0].end_ns);
-            let last_of_other = earlier.rfind(|it| side(it) == side(second[0]));
-            let silent_since = last_of_other.map_or(self.start_ns, |it| it.end_ns);
-            let was_alone = silent_since + ALONE_NS < first[first.len() - 1].end_ns;
-            (first.len() >= TURN_WRITES_MIN * half.len().pow(2) || was_alone)
-                && self.is_handover(first[first.len() - 1], second[0], half)
+            .split_at(self.writes.partition_point(|it| it.end_ns < lost.end_ns));
+        let is_of_half = |write: &_| halves_of(*write).next().is_some();
+        let earlier = earlier.iter().rev().take_while(is_of_half);
+        let mut turns = earlier.chain(later.iter().take_while(is_of_half));
+        turns.any(|write| {
+            halves_of(write).any(|other| halves_of(lost).any(|own| own.is_disjoint(other)))
         })
     }
 
-    /// Whether one fault had left the half of `last` alone, and another one then ended its turn.
-    fn is_handover(
-        &self,
-        last: &AcknowledgedWrite,
-        next: &AcknowledgedWrite,
-        half: &[NodeNumber],
-    ) -> bool {
-        let faults_beside = |writer: NodeNumber| {
-            (1..=self.nodes)
-                .filter(move |node| half.contains(node) == half.contains(&writer))
-                .flat_map(|node| self.faults_of(node))
-        };
-        let ends_turn =
-            |span: &FaultSpan| span.start_ns < next.end_ns && span.end_ns > last.start_ns;
-        faults_beside(next.node).any(|earlier| {
-            let mut later = faults_beside(last.node).filter(|&span| span != earlier);
-            earlier.start_ns < last.start_ns && later.any(ends_turn)
-        })
+    fn groups_of(&self, write: &AcknowledgedWrite) -> impl Iterator<Item = &BTreeSet<NodeNumber>> {
+        self.groups.groups_of(write, MARGIN_NS)
     }
 
     fn faults_of(&self, node: NodeNumber) -> impl Iterator<Item = &FaultSpan> {
@@ -123,14 +134,6 @@ impl RoundHistory {
             .iter()
             .filter(move |span| span.fault.victims(self.nodes).contains(&node))
     }
-}
-
-/// Each way to split a cluster of two or four in halves, as the half that has node 1.
-fn halves(nodes: NodeNumber) -> impl Iterator<Item = &'static [NodeNumber]> {
-    let halves: [&[NodeNumber]; 4] = [&[1], &[1, 2], &[1, 3], &[1, 4]];
-    halves
-        .into_iter()
-        .filter(move |half| 2 * half.len() == usize::from(nodes))
 }
 
 /// Whether the fault can have come between the arrival of a write on its node, and the database.
@@ -148,87 +151,132 @@ fn interrupts(span: &FaultSpan, write: &AcknowledgedWrite) -> bool {
     write.start_ns < last_arrival_ns && span.start_ns < write.end_ns + MARGIN_NS
 }
 
-fn is_away(span: &FaultSpan, write: &AcknowledgedWrite) -> bool {
-    !matches!(span.fault.kind, FaultKind::Loss(_))
-        && span.start_ns < write.start_ns
-        && write.end_ns < span.end_ns
-}
-
 /// How long a busy host may take to store a write, or to report a fault.
 const MARGIN_NS: u64 = 1_000_000_000;
-/// While both nodes of a pair write, one may by chance get two acknowledgements in a row. Larger
-/// halves get longer runs.
-const TURN_WRITES_MIN: usize = 3;
-/// A shorter turn counts if the other half has written nothing for about as long as an eviction takes.
-const ALONE_NS: u64 = 5_000_000_000;
+/// Many times the writers' interval.
+const GAP_MAX_NS: u64 = 1_000_000_000;
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::faults::Round;
 
-    #[test]
-    fn a_hung_node_is_an_excuse_only_if_no_healthy_one_is_needed_for_quorum() {
-        let faults = "app-stall:2:20:0 power:1:20:5";
-        assert_eq!(excuse(2, faults, &[(1, 4)]), Some(Excuse::NeverStored));
-        assert_eq!(excuse(3, faults, &[(1, 4)]), None);
-        assert_eq!(excuse(2, "app-stall:2:20:0", &[(1, 4)]), None);
-    }
+    /// Each is a node, a second, and the members that the node logs from then on.
+    type Groups<'a> = &'a [(NodeNumber, u64, &'a str)];
+    /// Each is a node and a second. The first one is lost.
+    type Writes<'a> = &'a [(NodeNumber, u64)];
 
     #[test]
-    fn a_node_that_crashed_long_before_was_not_sent_the_write() {
-        assert_eq!(excuse(2, "crash:2:20:0 cut:1:9:10", &[(1, 9)]), None);
-    }
-
-    #[test]
-    fn turns_need_halves_and_two_faults() {
-        let writes = [(1, 1), (1, 2), (1, 3), (2, 15)];
-        let faults = "restart:2:9:0 cut:1:20:4";
-        assert_eq!(excuse(2, faults, &writes), Some(Excuse::QuorumInTurn));
-        assert_eq!(excuse(3, faults, &writes), None);
-        assert_eq!(excuse(2, "split:1:20:0", &writes), None);
-    }
-
-    #[test]
-    fn four_nodes_write_in_turn_only_if_no_node_is_on_both_sides() {
-        let faults = "split:1:40:0 restart:1:5:15";
-        let in_turn = [(1, 8), (2, 9), (1, 14), (3, 25), (4, 26)];
-        assert_eq!(excuse(4, faults, &in_turn), Some(Excuse::QuorumInTurn));
-        assert_eq!(excuse(4, "split:1:40:0", &in_turn), None);
-        let three_write = [(1, 1), (2, 2), (3, 3), (1, 4), (4, 5)];
-        assert_eq!(excuse(4, faults, &three_write), None);
-    }
-
-    #[test]
-    fn one_write_is_a_turn_only_if_the_other_node_was_not_writing() {
-        let faults = "mute:2:9:0 app-restart:1:5:8";
+    fn a_hung_member_excuses_only_if_the_writer_failed_before_it_had_caught_up() {
+        let together: Groups<'_> = &[(1, 0, "1, 2")];
+        let judge = |faults, writes| excuse(2, faults, together, writes);
+        let found = judge("app-stall:2:20:0 power:1:20:5", &[(1, 4)]);
+        assert_eq!(found, Some(Excuse::NeverStored));
+        assert_eq!(judge("app-stall:2:20:0", &[(1, 4)]), None);
+        assert_eq!(judge("app-stall:1:20:0 power:1:20:5", &[(1, 4)]), None);
+        assert_eq!(judge("app-stall:2:20:6 power:1:20:7", &[(1, 4)]), None);
+        assert_eq!(judge("state:2:20:0 power:1:20:5", &[(1, 4)]), None);
         assert_eq!(
-            excuse(2, faults, &[(1, 9), (2, 14)]),
-            Some(Excuse::QuorumInTurn)
-        );
-        assert_eq!(
-            excuse(2, "mute:2:9:0 app-restart:1:5:1", &[(1, 2), (2, 3)]),
+            judge("app-stall:2:9:0 power:1:9:30", &[(1, 4), (2, 10)]),
             None
         );
     }
 
     #[test]
+    fn a_hung_node_that_had_left_the_group_was_not_sent_the_write() {
+        let groups = [(1, 0, "1, 2"), (1, 15, "1")];
+        let faults = "app-stall:2:30:0 power:1:20:25";
+        assert_eq!(excuse(2, faults, &groups, &[(1, 20)]), None);
+    }
+
+    #[test]
+    fn a_hung_member_is_no_excuse_if_a_healthy_one_is_needed_for_quorum() {
+        let judge = |group| {
+            excuse(
+                3,
+                "app-stall:2:20:0 power:1:20:5",
+                &[(1, 0, group)],
+                &[(1, 4)],
+            )
+        };
+        assert_eq!(judge("1, 2"), Some(Excuse::NeverStored));
+        assert_eq!(judge("1, 2, 3"), None);
+    }
+
+    #[test]
+    fn turns_need_two_halves_that_write_alone_and_do_not_meet() {
+        let faults = "restart:2:9:0 cut:1:20:4";
+        let judge = |groups, writes| excuse(2, faults, groups, writes);
+        let apart: Groups<'_> = &[(1, 0, "1"), (2, 12, "2")];
+        assert_eq!(judge(apart, &[(1, 3), (2, 15)]), Some(Excuse::QuorumInTurn));
+        assert_eq!(judge(apart, &[(2, 15), (1, 3)]), Some(Excuse::QuorumInTurn));
+        assert_eq!(judge(apart, &[(1, 3)]), None);
+        assert_eq!(judge(&[], &[(1, 3), (2, 15)]), None);
+        assert_eq!(
+            judge(&[(1, 0, "1, 2"), (2, 12, "2")], &[(1, 3), (2, 15)]),
+            None
+        );
+        let met = &[(1, 0, "1"), (2, 6, "1, 2"), (2, 12, "2")];
+        assert_eq!(judge(met, &[(1, 3), (2, 9), (2, 15)]), None);
+    }
+
+    #[test]
+    fn four_nodes_write_in_turn_only_if_no_node_is_on_both_sides() {
+        let judge = |second| {
+            let groups = [(1, 0, "1, 2"), (3, 20, second)];
+            excuse(
+                4,
+                "split:1:40:0 restart:1:5:15",
+                &groups,
+                &[(1, 8), (3, 25)],
+            )
+        };
+        assert_eq!(judge("3, 4"), Some(Excuse::QuorumInTurn));
+        assert_eq!(judge("2, 3"), None);
+    }
+
+    #[test]
+    fn the_real_pmxcfs_names_its_members_with_their_processes() {
+        let mut history = history(2, "cut:1:9:0", &[], &[(1, 9)]);
+        let journal = "[    2.000000] node1 pmxcfs[70]: [dcdb] notice: members: 1/70, 2/71\n\
+                       [    3.000000] node1 pmxcfs[70]: [status] notice: members: 1/70";
+        history.groups.read(1, journal, 0);
+        let groups = Vec::from_iter(history.groups_of(&history.writes[0]));
+        assert_eq!(groups, [&BTreeSet::from([1, 2])]);
+    }
+
+    #[test]
     fn writes_of_both_sides_at_the_same_time_are_a_split_brain() {
-        let history = history(2, "stall:1:9:0", &[(1, 1), (1, 2), (2, 3), (1, 4)]);
+        let history = history(2, "stall:1:9:0", &[], &[(1, 1), (1, 2), (2, 3), (1, 4)]);
         let writes = &history.writes;
         assert!(!history.shows_split_brain(&writes[..2]));
         assert!(history.shows_split_brain(&[writes[1].clone(), writes[3].clone()]));
     }
 
-    /// Each write is a node and a second. The first one is lost.
-    fn excuse(nodes: NodeNumber, faults: &str, writes: &[(NodeNumber, u64)]) -> Option<Excuse> {
-        let history = history(nodes, faults, writes);
-        history.excuse(&history.writes[0])
+    #[test]
+    fn only_the_gaps_of_all_nodes_are_downtime() {
+        let history = history(2, "cut:1:9:0", &[], &[(1, 1), (2, 2), (2, 9), (1, 10)]);
+        assert_eq!(history.downtime(), Duration::from_secs(7));
     }
 
-    fn history(nodes: NodeNumber, faults: &str, writes: &[(NodeNumber, u64)]) -> RoundHistory {
+    fn excuse(
+        nodes: NodeNumber,
+        faults: &str,
+        groups: Groups<'_>,
+        writes: Writes<'_>,
+    ) -> Option<Excuse> {
+        let mut history = history(nodes, faults, groups, writes);
+        let lost = history.writes[0].clone();
+        history.writes.sort_by_key(|write| write.end_ns);
+        history.excuse(&lost)
+    }
+
+    fn history(
+        nodes: NodeNumber,
+        faults: &str,
+        groups: Groups<'_>,
+        writes: Writes<'_>,
+    ) -> RoundHistory {
         let ns = |time: Duration| u64::try_from(time.as_nanos()).expect("it is short");
         let Round(faults) = faults.parse().expect("a round");
         let spans = faults.into_iter().map(|fault| FaultSpan {
@@ -242,8 +290,15 @@ mod tests {
             start_ns: ns(Duration::from_secs(second)),
             end_ns: ns(Duration::from_secs(second)),
         });
+        let mut log = GroupLog::default();
+        for &(node, second, members) in groups {
+            let line =
+                format!("[{second:5}.000000] node{node} pmxcfs[70]: the group is now [{members}]");
+            log.read(node, &line, 0);
+        }
         RoundHistory {
             nodes,
+            groups: log,
             start_ns: 0,
             faults: spans.collect(),
             writes: writes.collect(),

@@ -16,6 +16,8 @@ pub struct RoundReport {
     pub verdict: RoundVerdict,
     /// The number of acknowledged writes, including locks.
     pub writes: usize,
+    /// The sum of the gaps of more than a second in which no node wrote.
+    pub downtime: Duration,
     /// The longest time without a write on a node that had no fault.
     pub healthy_gap: Duration,
     /// From the end of the last fault until all nodes had written.
@@ -28,7 +30,7 @@ pub enum RoundVerdict {
     /// No write was lost, and no lock had two holders.
     Kept,
     /// Each loss is beyond the guarantee.
-    Excused(Excuse, String),
+    Excused(BTreeSet<Excuse>, String),
     /// At least one is not.
     Broken(String),
 }
@@ -59,12 +61,11 @@ impl RoundVerdict {
             "{}; {double_grants} locks with two holders",
             describe(&lost, history.start_ns)
         );
-        let excuses: Option<Vec<Excuse>> = lost.iter().map(|write| history.excuse(write)).collect();
-        match excuses.as_deref() {
-            Some([]) => Self::Kept,
-            _ if history.shows_split_brain(&lost) => Self::Broken(text),
-            Some([excuse, ..]) => Self::Excused(*excuse, text),
-            None => Self::Broken(text),
+        let excuses: Option<BTreeSet<_>> = lost.iter().map(|write| history.excuse(write)).collect();
+        match excuses {
+            _ if lost.is_empty() => Self::Kept,
+            Some(excuses) if !history.shows_split_brain(&lost) => Self::Excused(excuses, text),
+            _ => Self::Broken(text),
         }
     }
 }
@@ -91,14 +92,15 @@ impl fmt::Display for RoundReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{:4} writes, healthy gap {:4.1} s, recovery {:4.1} s: ",
+            "{:4} writes, down {:4.1} s, healthy gap {:4.1} s, recovery {:4.1} s: ",
             self.writes,
+            self.downtime.as_secs_f64(),
             self.healthy_gap.as_secs_f64(),
             self.recovery.as_secs_f64()
         )?;
         match &self.verdict {
             RoundVerdict::Kept => write!(f, "ok"),
-            RoundVerdict::Excused(excuse, text) => write!(f, "EXCUSED ({excuse:?}) {text}"),
+            RoundVerdict::Excused(excuses, text) => write!(f, "EXCUSED {excuses:?} {text}"),
             RoundVerdict::Broken(text) => write!(f, "LOST {text}"),
         }
     }
