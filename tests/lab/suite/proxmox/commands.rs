@@ -19,6 +19,7 @@ pub(super) fn tests() -> Vec<Test> {
         [MACHINES] rolling_restarts_lose_no_write,
         [MACHINES] our_changes_survive_an_edit_and_a_join,
         [MACHINES] the_arbiter_survives_an_edit_and_saves_the_last_node,
+        [MACHINES] a_pair_switches_from_a_qdevice_to_the_arbiter_and_keeps_quorum,
         [MACHINES] commands_that_would_harm_proxmox_are_refused,
         [MACHINES] doctor_names_a_token_that_outlasts_the_watchdog,
     ]
@@ -112,6 +113,33 @@ fn the_arbiter_survives_an_edit_and_saves_the_last_node() {
     bed.recover();
 }
 
+/// The steps of the guide. The arbiter runs on the machine that has had corosync-qnetd.
+fn a_pair_switches_from_a_qdevice_to_the_arbiter_and_keeps_quorum() {
+    let mut bed = Testbed::start(Setup {
+        spares: 1,
+        ..Setup::new(2)
+    });
+    bed.add_qdevice();
+    bed.await_configuration();
+    let nodes = bed.nodes();
+    let losses_before = bed.machines.run_on(&nodes, COUNT_QUORUM_LOSSES);
+    bed.take_longest_gap();
+
+    bed.run(1, "pvecm qdevice remove");
+    bed.add_arbiter();
+    bed.run(3, "systemctl disable --now corosync-qnetd");
+    bed.await_configuration();
+    println!("{}", bed.run(1, "corosyncctl arbiter list; pvecm status"));
+    bed.await_health();
+    println!("longest gap: {:.1?}", bed.take_longest_gap());
+    let losses = bed.machines.run_on(&nodes, COUNT_QUORUM_LOSSES);
+    assert_eq!(losses, losses_before);
+
+    bed.cut_power(1);
+    bed.await_condition(2, "pvecm status | grep 'Nodes: *1$'");
+    bed.await_health();
+}
+
 fn commands_that_would_harm_proxmox_are_refused() {
     let mut bed = Testbed::start(Setup::new(3));
     for (command, advice) in [
@@ -154,6 +182,11 @@ pub(crate) fn doctor_names_a_token_that_outlasts_the_watchdog() {
 const SLOW_DOWN_START: &str = r"
     cd /run/systemd/system && mkdir -p corosync.service.d &&
     printf '[Service]\nExecStartPre=sleep 1.2\n' >corosync.service.d/slow.conf && systemctl daemon-reload
+";
+/// Fails unless the log also shows that the node has gained quorum.
+const COUNT_QUORUM_LOSSES: &str = "
+    journalctl --sync && journalctl --unit corosync --output cat |
+        awk '/quorum gained/ { gained++ } /quorum lost/ { lost++ } END { print lost + 0; exit !gained }'
 ";
 const IS_ARMED: &str = "ha-manager status | grep '^fencing armed'";
 const DAEMON_PID: &str = "systemctl show --property=MainPID --value corosync";
