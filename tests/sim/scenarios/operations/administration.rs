@@ -23,35 +23,22 @@ tests! {
     a_rotation_that_is_cut_at_its_decision_is_reported_truly_and_settles,
     a_node_that_loses_power_before_it_has_written_the_key_adopts_it,
     a_key_that_a_full_disk_refuses_is_written_later,
+    votes_that_were_stored_before_a_rotation_and_a_removal_still_count,
     no_key_is_rotated_while_a_node_is_off,
     no_key_is_rotated_while_a_removed_node_is_still_a_voter,
     a_removal_that_loses_power_before_its_votes_are_stored_settles,
     a_removal_that_only_one_node_knows_to_be_decided_settles,
     the_node_with_most_of_the_votes_can_be_removed,
     a_list_that_waits_applies_although_a_disk_was_full,
+    a_removal_that_only_a_node_with_a_full_disk_knows_applies_when_it_has_room,
     an_outdated_node_that_meets_a_removed_one_finds_the_cluster,
     a_node_that_has_never_listed_a_voter_reaches_it,
     an_edit_on_one_node_stays_there,
     blank_machines_with_a_grown_file_start_no_second_cluster,
+    an_edit_that_is_taken_back_applies_once_its_machines_are_stopped,
+    a_force_that_a_reload_has_interrupted_works_when_it_is_repeated,
     a_reload_that_favours_absent_nodes_keeps_quorum,
 }
-
-/// Seeds that once failed.
-const ONCE_FAILED: [&[u64]; 6] = [
-    // An interrupted rotation made stored votes look foreign.
-    &[100_663, 202_271],
-    // A removed node left before the other one had stored the decision.
-    &[203_739, 206_454],
-    // A removed node kept a voter out of the ring.
-    &[303_633, 387],
-    // A node that restarted did not wait for the lease of a removed one.
-    &[400_878, 401_182, 7_001_211],
-    // A reload ended quorum in favour of absent nodes.
-    &[263, 511, 68_872_200_332],
-    // Half of the disks were lost around a power cut that ended last man standing, and the
-    // administrator did not force quorum.
-    &[67_673_400_598],
-];
 
 fn case() -> Case {
     Case {
@@ -63,7 +50,7 @@ fn case() -> Case {
 #[test]
 fn random_administration_keeps_every_promise() {
     let mut tally = Tally::default();
-    for seed in (0..sim::effort::short_or(80, 150)).chain(ONCE_FAILED.concat()) {
+    for seed in 0..sim::effort::short_or(80, 150) {
         let outcome = randomised::run(case().seed(seed), &case());
         if let Some(violation) = outcome.violations.first() {
             panic!("{violation}\nrepeat: {}", case().seed(seed).repeat);

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use sim::{
-    administration::{self, Change, Command, HandEdit, Plan, Step, Tally, Then},
+    administration::{self, Change, Command, ForceBy, HandEdit, Plan, Step, Tally, Then},
     files::Tie,
     world::{Cut, Fault, Seed, Stage},
 };
@@ -99,6 +99,25 @@ pub(crate) fn a_key_that_a_full_disk_refuses_is_written_later() {
     );
 }
 
+/// Node 1 cannot store its votes while both the key and the node list change. Then it restarts, and
+/// quorum needs its vote.
+pub(crate) fn votes_that_were_stored_before_a_rotation_and_a_removal_still_count() {
+    let tally = holds(
+        4,
+        &[
+            (0, fault(0, Fault::FullVar, 20_000)),
+            (100, rotate(1)),
+            (2000, change(1, Change::Remove(3))),
+            (12_000, Step::Lose(2)),
+            (12_000, fault(0, Fault::PowerCut, 1000)),
+        ],
+    );
+    assert_eq!(tally.of("key rotate", "applied"), 1, "{tally}");
+    assert_eq!(tally.of("node remove (running)", "applied"), 1, "{tally}");
+    let forced = tally.of("finished at the end", "force, because machines were lost");
+    assert_eq!(forced, 0, "{tally}");
+}
+
 pub(crate) fn no_key_is_rotated_while_a_node_is_off() {
     let tally = holds(
         3,
@@ -171,6 +190,33 @@ pub(crate) fn a_list_that_waits_applies_although_a_disk_was_full() {
             (500, Step::Lose(1)),
         ],
     );
+}
+
+/// Node 2 crashes before it has written the file, and node 3 is the one that is removed. So all
+/// nodes have the old file when the faults end, until node 1 repeats its write.
+pub(crate) fn a_removal_that_only_a_node_with_a_full_disk_knows_applies_when_it_has_room() {
+    let lasting = |skips, fault| {
+        Step::Cut(Cut {
+            stage: Stage::Apply,
+            skips,
+            after: Duration::ZERO,
+            fault,
+            lasts: Duration::from_secs(60),
+        })
+    };
+    let steps = [
+        (0, lasting(0, Fault::Crash)),
+        (0, lasting(1, Fault::FullEtc)),
+        (0, change(0, Change::Remove(2))),
+    ];
+    let tally = plan_holds(&Plan {
+        // The pause between two attempts has grown to its maximum.
+        end: Duration::from_secs(35),
+        ..Plan::of(3, &steps)
+    });
+    assert_eq!(tally.of("node remove (running)", "unknown"), 1, "{tally}");
+    let waits = tally.of("finished at the end", "a wait for a failed write");
+    assert!(waits > 0, "{tally}");
 }
 
 pub(crate) fn the_node_with_most_of_the_votes_can_be_removed() {
@@ -249,6 +295,63 @@ pub(crate) fn blank_machines_with_a_grown_file_start_no_second_cluster() {
         );
         assert_eq!(tally.of("edit", "not possible"), 0, "{tally}");
     }
+}
+
+/// Node 2 was added but has never met node 1. An edit starts three more machines, and is taken back
+/// on the first two. Node 2 stays in a ring with the three, whose files block its reload.
+pub(crate) fn an_edit_that_is_taken_back_applies_once_its_machines_are_stopped() {
+    let edit = HandEdit {
+        change: Change::Grow(0b1_1111),
+        raises_version: false,
+        copies: u8::MAX,
+        then: Then::Restart,
+    };
+    let tally = holds(
+        1,
+        &[
+            (0, fault(0, Fault::Isolation, 20_000)),
+            (100, change(0, Change::Add(1))),
+            (3000, Step::Edit(0, edit)),
+            (6000, Step::TakeBack(Then::Reload)),
+        ],
+    );
+    assert!(tally.of("reload", "refused") > 0, "{tally}");
+    let stopped = tally.of(
+        "finished at the end",
+        "a machine stopped that blocked a reload",
+    );
+    assert_eq!(stopped, 3, "{tally}");
+}
+
+/// Only nodes 2 and 4 are still voters, and are switched off for force. Just then, a reload that has
+/// waited for the next ring parts nodes 1 and 3, so that the command is lost with their ring.
+pub(crate) fn a_force_that_a_reload_has_interrupted_works_when_it_is_repeated() {
+    let edit = |change, then| {
+        let edit = HandEdit {
+            change,
+            raises_version: true,
+            copies: u8::MAX,
+            then,
+        };
+        Step::Edit(2, edit)
+    };
+    let mut plan = Plan {
+        disk_max: Duration::from_millis(30),
+        ..Plan::of(
+            4,
+            &[
+                (0, edit(Change::Keep(0b1010), Then::Restart)),
+                (6000, edit(Change::Remove(2), Then::Reload)),
+                (6001, fault(0, Fault::Partition(0b10), 60_000)),
+                (6002, Step::Force(0, ForceBy::Removal)),
+            ],
+        )
+    };
+    plan.file.token_tenths = 0;
+    let tally = plan_holds(&plan);
+    assert_eq!(tally.of("force", "interrupted"), 1, "{tally}");
+    let repeated = tally.of("finished at the end", "force, because machines were lost");
+    assert_eq!(repeated, 1, "{tally}");
 }
 
 /// Node 3 is off, and gets most of the votes in the file of one member, or of both.

@@ -31,7 +31,8 @@ pub(super) struct Administrator {
     /// The machines that may join if they are listed and blank. One that has removed its own file
     /// may not.
     may_join: [bool; MACHINES],
-    /// Force was used while a disk was full, so a restart may undo it.
+    /// Force may have to be repeated: a disk was full, so that a restart may undo it, or the members
+    /// changed during the command.
     pub(super) is_force_unstored: bool,
     /// Files were written by hand, and no reload or restart may have followed.
     pub(super) owes_reload: bool,
@@ -570,7 +571,9 @@ impl Administrator {
                     .for_each(|(machine, was)| machine.is_fenced = was);
                 "refused"
             } else if self.members(on) != members {
-                "refused"
+                // The tool reports that, and the other machines stay off.
+                self.is_force_unstored = true;
+                "interrupted"
             } else {
                 self.fail("force restores quorum", self.describe());
                 "refused"

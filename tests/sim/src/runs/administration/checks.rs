@@ -9,6 +9,7 @@
 //! | one node's edit stays there      | config sync does not spread it                                                  |
 //! | success stays                    | the last file and the last key descend from all that were reported as applied   |
 //! | every command ends               | it is answered, or its daemon ends                                              |
+//! | every write ends                 | after the faults, each node writes the file or key that its disk has refused    |
 //! | quorum returns, one ring         | after the faults, exactly the listed nodes form a ring with quorum              |
 //! | one file, one key, all votes     | they all use and have the same file and key, and have the votes of that file    |
 //! | the next change works            | that cluster applies another change                                             |
@@ -185,6 +186,13 @@ impl Administrator {
                 format!("{} has no answer", waiting.name),
             ))
         })
+        .or_else(|| {
+            // If only this node knows that a change was decided, all files look alike until then.
+            lacks(WRITES_END, "has yet to repeat a failed write", &|machine| {
+                let daemon = machines[machine].daemon.as_ref();
+                daemon.is_some_and(|it| it.poll_timeout().is_none() && !it.has_vital_writes())
+            })
+        })
     }
 
     /// Compares what the commands have reported with the cluster at rest.
@@ -310,6 +318,7 @@ impl Administrator {
 }
 
 const KEEPS_QUORUM: &str = "a change keeps quorum";
+pub(super) const WRITES_END: &str = "every write ends";
 const REFUSAL: &str = "a refusal changes nothing";
 /// After this time, the rings have adapted to a fault or to a change.
 const NOTICED: Duration = Duration::from_secs(6);

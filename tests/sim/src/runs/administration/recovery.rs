@@ -9,19 +9,21 @@
 //!   cannot reach them.
 //! - If a file that was written by hand is not on all nodes yet, or was not reloaded, one file is
 //!   copied to all and reloaded. A file without a version counts as such: no peer replaces it.
+//!   Daemons that this file lacks are stopped, because their files would block the reload.
 //! - A removed machine that has returned is stopped, if it keeps a node outside that no longer
 //!   knows it.
 //! - If lost disks had half of the votes, quorum is forced. That includes the votes of a removal
 //!   that was not complete. It is also forced if all members have just started, and the machines
-//!   that can run are no majority of their file.
+//!   that can run are no majority of their file. A force that was interrupted is repeated.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use votes::{Version, VoterSet};
 
 use super::{
     Change, Command, ForceBy,
     administrator::{Administrator, Report},
+    checks::WRITES_END,
 };
 use crate::files::{ConfigFile, Files, MACHINES};
 
@@ -135,7 +137,9 @@ impl Administrator {
         } else {
             self.lacks_disks(file) || self.waits_after_start(on)
         };
-        let result = if self.has_unfinished_edit(on, file) && (leader.is_some() || !needs_force) {
+        let result = if matches!(self.unrest(), Some((WRITES_END, _))) {
+            "a wait for a failed write"
+        } else if self.has_unfinished_edit(on, file) && (leader.is_some() || !needs_force) {
             self.finish_edit(on, file);
             "an edit"
         } else if needs_force {
@@ -218,6 +222,21 @@ impl Administrator {
             .filter(|machine| !file.lists(*machine))
         {
             self.stop_for_good(machine);
+        }
+        // A listed node may be in another ring, with machines that only a former edit has listed.
+        let outdated = file.listed().filter(|it| self.running(*it) != Some(file));
+        let blocking = BTreeSet::from_iter(
+            outdated
+                .filter(|it| self.is_ready(*it) && !self.members(on).contains(it))
+                .flat_map(|it| self.members(it))
+                .filter(|it| !file.lists(*it) && self.is_ready(*it) && self.number(*it).is_none()),
+        );
+        for machine in blocking {
+            self.stop_for_good(machine);
+            self.tally.count(
+                "finished at the end",
+                "a machine stopped that blocked a reload",
+            );
         }
     }
 
