@@ -127,12 +127,18 @@ mutants! {
     SilentWaitedFor,
     /// A node that was silent once is left out of all later rings.
     UnresponsiveForGood,
+    /// A consensus timeout leaves out members whose answers to the last change are still on the way.
+    DissentJudgedAtOnce,
+    /// A node that gathers takes a ring that lists it for another one, unless it has installed it.
+    OwnRingTakenForAnother,
     /// Rings merge as soon as they detect each other, even while other changes are in progress (the
     /// paper, and corosync to this day: when many partitions detect each other at once, they merge
     /// two by two).
     MergeAtOnce,
     /// The choice of a ring gives no weight to who is a member now.
     MembersDisplaced,
+    /// A node that has left for a ring without quorum counts as a member of the ring before.
+    LeaverKeepsPrecedence,
     /// A node that is lost repeatedly is admitted at once each time.
     FlappingNotDamped,
 
@@ -299,6 +305,8 @@ mutants! {
     KeyWithoutAll,
     /// A key is replaced while a voter is absent that the file lacks.
     KeyWithoutVoters,
+    /// Stored votes name their cluster by the whole key, not by the part that a rotation keeps.
+    WholeKeyNamesCluster,
     /// A node that missed the decision does not change to the stored key when a peer uses it.
     StoredKeyNotAdopted,
 

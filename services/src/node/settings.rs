@@ -9,6 +9,7 @@ use protocol::{
     NodeId,
     crypto::{ClusterKey, ClusterSecret, Protection},
     links::{Addresses, LinkSettings},
+    mutant,
     ring::RingSettings,
 };
 pub use protocol::{arbiter::ArbiterList, crypto::KEY_LASTING_BYTES};
@@ -54,15 +55,12 @@ impl ExecutiveSettings {
         let name = cluster_wide::hash([self.links.cluster_name.as_bytes()]);
         // Only the part that a key rotation keeps, and always with the same cipher, so that neither
         // a rotation nor another cipher makes this a new cluster.
+        let mut bytes = KEY_LASTING_BYTES;
+        if mutant!(WholeKeyNamesCluster) {
+            bytes = usize::MAX;
+        }
         let lasting = |key: &ClusterKey| {
-            let part = ClusterKey(
-                key.0
-                    .iter()
-                    .copied()
-                    .take(KEY_LASTING_BYTES)
-                    .collect::<Vec<_>>()
-                    .into(),
-            );
+            let part = ClusterKey(key.0.iter().copied().take(bytes).collect::<Vec<_>>().into());
             ClusterSecret::new(&Protection::Aes256Gcm(part), &self.links.cluster_name)
                 .fingerprint()
                 .0

@@ -1,9 +1,10 @@
 //! Tests the tests: each rule of [`Mutant`] is broken, one at a time, and a test or a property must
 //! fail.
 //!
-//! For each rule, the run that is known to detect the breach is tried first, then random seeds. The
-//! run that detected it is repeated with no rule broken, and then must pass: a check that always
-//! fails proves nothing. At the end, a table shows which property detected which breach.
+//! A rule that has scenarios of its own must be detected by one of them. For the others, the seed
+//! that is known to detect the breach is tried first, then further seeds. The run that detected it is
+//! repeated with no rule broken, and then must pass: a check that always fails proves nothing. At the
+//! end, a table shows which property detected which breach.
 //!
 //! ```text
 //! cargo test --profile gate --workspace --features sim/mutants --test mutants [-- NAME ...]
@@ -65,9 +66,13 @@ fn main() -> ExitCode {
 /// Breaks a rule and searches for a run that detects it.
 fn hunt(mutant: Mutant, contents: &Contents) -> Row {
     let start = Instant::now();
-    let seeds = (0..SEEDS_MAX).map(|seed| Probe::Random { seed });
+    let mut probes = known(mutant);
+    // A seed must not hide that a scenario no longer reaches its situation.
+    if probes.iter().all(|it| matches!(it, Probe::Random { .. })) {
+        probes.extend((0..SEEDS_MAX).map(|seed| Probe::Random { seed }));
+    }
     let mut tried = 0;
-    for probe in known(mutant).into_iter().chain(seeds) {
+    for probe in probes {
         tried += 1;
         if let Some(notice) = probe.run(Some(mutant)) {
             let false_alarm = contents.noticed_unbroken(probe);

@@ -4,6 +4,10 @@
 #[path = "../scenarios/operations/administration/plans.rs"]
 #[expect(dead_code, reason = "some plans detect no mutation")]
 mod administration;
+#[path = "../scenarios/views/admission/plans.rs"]
+mod admission;
+#[path = "../scenarios/voting/leases/plans.rs"]
+mod leases;
 mod links;
 mod membership;
 mod ordering;
@@ -20,8 +24,8 @@ mod services;
 use std::time::Duration;
 
 pub(crate) use self::{
-    administration::*, links::*, membership::*, ordering::*, overload::*, pacemaker::*, proxmox::*,
-    reach::*, recovery::*, services::*,
+    administration::*, admission::*, leases::*, links::*, membership::*, ordering::*, overload::*,
+    pacemaker::*, proxmox::*, reach::*, recovery::*, services::*,
 };
 
 fn ms(ms: u64) -> Duration {

@@ -167,12 +167,14 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         | M::LeaseFromRingEnd
         | M::PromiseForgotten
         | M::RestartAssumesNoHolders
-        | M::UnlistedHolderForgotten
-        | M::LostHolderUnlisted => {
+        | M::UnlistedHolderForgotten => {
             vec![Probe::Scenario {
                 name: "the model of views",
                 run: no_view_excludes_a_lease,
             }]
+        }
+        M::LostHolderUnlisted => {
+            scenario!(a_restarted_node_waits_for_a_lease_that_only_its_last_incarnation_knew)
         }
         M::AnnouncedAtOnce => scenario!(restarted_nodes_wait_for_the_lease_of_the_third),
         M::RestartForgetsToWait => random(&[21]),
@@ -202,6 +204,15 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         }
         M::MergeAtOnce => scenario!(many_that_meet_at_once_become_one_ring_by_one_change),
         M::MembersDisplaced => scenario!(nodes_that_return_displace_no_member),
+        M::DissentJudgedAtOnce => {
+            scenario!(a_restart_just_before_the_consensus_timeout_splits_no_members)
+        }
+        M::LeaverKeepsPrecedence => {
+            scenario!(a_node_that_has_left_for_a_ring_of_its_own_displaces_no_member_that_stayed)
+        }
+        M::OwnRingTakenForAnother => {
+            scenario!(a_crash_while_only_some_members_have_installed_the_ring_splits_no_members)
+        }
         M::FlappingNotDamped => scenario!(a_node_that_stalls_the_ring_is_kept_out),
         M::AppliedDespiteRefusal => scenario!(a_full_disk_refuses_a_change_for_all_nodes),
         M::ProposalWithoutQuorum => scenario!(a_partition_without_quorum_changes_nothing),
@@ -220,6 +231,9 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::UnagreedFileSpreads => scenario!(an_edit_on_one_node_stays_there),
         M::KeyWithoutAll => scenario!(no_key_is_rotated_while_a_node_is_off),
         M::KeyWithoutVoters => scenario!(no_key_is_rotated_while_a_removed_node_is_still_a_voter),
+        M::WholeKeyNamesCluster => {
+            scenario!(votes_that_were_stored_before_a_rotation_and_a_removal_still_count)
+        }
         M::StoredKeyNotAdopted => {
             scenario!(a_node_that_loses_power_before_it_has_written_the_key_adopts_it)
         }

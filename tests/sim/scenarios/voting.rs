@@ -3,4 +3,5 @@
 mod arbiter;
 mod availability;
 mod hung_disk;
+mod leases;
 mod quorum;

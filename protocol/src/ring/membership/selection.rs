@@ -142,7 +142,10 @@ pub(super) fn incumbents(rows: &Rows, members: &[Member]) -> u128 {
         let has_stayed =
             |member: &&Member| rows.ring_of(**member).is_none_or(|own| own.seq <= ring.seq);
         let Marks(all) = Marks::of(members, &ring.members);
-        let Marks(stayed) = Marks::of(members, ring.members.iter().filter(has_stayed));
+        let Marks(mut stayed) = Marks::of(members, ring.members.iter().filter(has_stayed));
+        if mutant!(LeaverKeepsPrecedence) {
+            stayed = all;
+        }
         if all & in_later_ring == 0 && stayed.count_ones() > incumbents.count_ones() {
             incumbents = stayed;
         }

@@ -362,7 +362,10 @@ impl Gather {
         from: Member,
         notice: &MergeDetect,
     ) -> Step {
-        let lists_me = notice.reach.is_marked(notice.members, common.me);
+        let mut lists_me = notice.reach.is_marked(notice.members, common.me);
+        if mutant!(OwnRingTakenForAnother) {
+            lists_me = false;
+        }
         if notice.ring != common.installed.ring && !lists_me && !self.fail.contains(&from) {
             let wants_me = notice.reach.is_marked(notice.chosen, common.me);
             self.proposals.remove(&from);
@@ -425,8 +428,11 @@ impl Gather {
         // Just after a change, such as a restart, the others differ only because their joins are on
         // the way. Leaving them out would isolate this healthy node. The second condition keeps
         // constant changes from postponing the decision for ever.
-        let is_settled = common.now.since(self.changed) >= common.settings.join * SETTLED_JOINS
+        let mut is_settled = common.now.since(self.changed) >= common.settings.join * SETTLED_JOINS
             || common.now.since(self.began) >= common.settings.consensus * LINKS_CONSENSUS;
+        if mutant!(DissentJudgedAtOnce) {
+            is_settled = true;
+        }
         if left_out.is_empty() && is_settled && std::mem::take(&mut self.disagreed) {
             left_out = self.dissenters(common).collect();
         } else {

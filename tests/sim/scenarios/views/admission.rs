@@ -1,6 +1,8 @@
 //! Nodes that wait for admission: they never displace a member, and they wait only if the cluster
 //! can afford it.
 
+mod plans;
+
 use std::time::Duration;
 
 use api::Command;
@@ -85,29 +87,17 @@ fn undisturbed_members_stay_together_while_others_flap_and_restart() {
 
 #[test]
 fn a_restart_just_before_the_consensus_timeout_splits_no_members() {
-    let seed = Seed {
-        value: 179_829_998_705_228,
-        ..seed!()
-    };
-    assert_eq!(admission::run(seed).err(), None);
+    plans::a_restart_just_before_the_consensus_timeout_splits_no_members();
 }
 
 #[test]
 fn a_node_that_has_left_for_a_ring_of_its_own_displaces_no_member_that_stayed() {
-    let seed = Seed {
-        value: 8_009_753,
-        ..seed!()
-    };
-    assert_eq!(admission::run(seed).err(), None);
+    plans::a_node_that_has_left_for_a_ring_of_its_own_displaces_no_member_that_stayed();
 }
 
 #[test]
 fn a_crash_while_only_some_members_have_installed_the_ring_splits_no_members() {
-    let seed = Seed {
-        value: 7_003_325,
-        ..seed!()
-    };
-    assert_eq!(admission::run(seed).err(), None);
+    plans::a_crash_while_only_some_members_have_installed_the_ring_splits_no_members();
 }
 
 #[test]

@@ -1,0 +1,8 @@
+//! Quorum leases that only some members know of.
+
+mod plans;
+
+#[test]
+fn a_restarted_node_waits_for_a_lease_that_only_its_last_incarnation_knew() {
+    plans::a_restarted_node_waits_for_a_lease_that_only_its_last_incarnation_knew();
+}
