@@ -329,7 +329,7 @@ pub struct World {
     pub arbiters: ArbiterMachines,
     now: Instant,
     rng: Rng,
-    seed: Seed,
+    pub(crate) seed: Seed,
     queue: BinaryHeap<Scheduled>,
     pending: Vec<Option<Event>>,
     free: Vec<usize>,

@@ -1,6 +1,8 @@
 //! The diagnosis against the truth. `FROM` and `SEEDS` choose the incidents; with `EVENTS=1`, a
 //! failure lists all events.
 
+mod pitfalls;
+
 use diagnosis::{Cause, Diagnosis, Facts, Measure, Problem, diagnose};
 use sim::incidents::{Fault, FaultKind, Plan, Trial, play};
 
@@ -19,79 +21,6 @@ fn random_incidents_get_their_true_cause_and_nothing_false() {
         tally.percent() >= if seeds < 1_000 { 90.0 } else { 95.0 },
         "too few true causes"
     );
-}
-
-#[test]
-fn a_one_way_cut_is_not_dated_from_an_earlier_pause() {
-    let seed = 87_908_200_006;
-    assert_eq!(play(seed..seed + 1, &diagnose).false_statements, [""; 0]);
-}
-
-#[test]
-fn a_wrong_key_is_not_blamed_for_the_ring_before_its_restart() {
-    let seed = 87_908_200_275;
-    assert_eq!(play(seed..seed + 1, &diagnose).false_statements, [""; 0]);
-}
-
-#[test]
-fn an_evicted_node_blames_no_healthy_one_for_its_stall() {
-    let seed = 93_966_000_437;
-    assert_eq!(play(seed..seed + 1, &diagnose).false_statements, [""; 0]);
-}
-
-#[test]
-fn packet_loss_that_has_just_ended_is_not_taken_for_a_low_mtu() {
-    let seed = 93_966_000_487;
-    assert_eq!(play(seed..seed + 1, &diagnose).false_statements, [""; 0]);
-}
-
-#[test]
-fn a_peer_that_resumes_between_the_timeouts_of_its_links_has_no_dead_link() {
-    let seed = 96_674_500_018;
-    assert_eq!(play(seed..seed + 1, &diagnose).false_statements, [""; 0]);
-}
-
-#[test]
-fn a_peer_that_is_heard_on_another_link_is_not_called_silent() {
-    let seed = 3_026_100_034;
-    assert_eq!(play(seed..seed + 1, &diagnose).false_statements, [""; 0]);
-}
-
-#[test]
-fn a_cut_that_ends_just_before_the_timeout_is_not_called_one_way() {
-    let seed = 3_026_100_902;
-    assert_eq!(play(seed..seed + 1, &diagnose).false_statements, [""; 0]);
-}
-
-#[test]
-fn a_one_way_cut_is_not_dated_from_an_earlier_crash() {
-    let seed = 3_500_000_103;
-    assert_eq!(play(seed..seed + 1, &diagnose).false_statements, [""; 0]);
-}
-
-#[test]
-fn a_low_mtu_is_not_dated_from_an_earlier_one_way_cut() {
-    for seed in [3_500_000_066, 3_500_000_961] {
-        assert_eq!(play(seed..seed + 1, &diagnose).false_statements, [""; 0]);
-    }
-}
-
-#[test]
-fn an_mtu_is_not_confirmed_before_the_loss_of_its_link_is_measured() {
-    let seed = 3_700_000_466;
-    assert_eq!(play(seed..seed + 1, &diagnose).false_statements, [""; 0]);
-}
-
-#[test]
-fn a_stall_is_not_blamed_on_the_word_of_one_evicted_node() {
-    let seed = 3_700_003_150;
-    assert_eq!(play(seed..seed + 1, &diagnose).false_statements, [""; 0]);
-}
-
-#[test]
-fn the_network_is_not_blamed_for_two_pauses_that_overlap() {
-    let seed = 3_700_002_043;
-    assert_eq!(play(seed..seed + 1, &diagnose).false_statements, [""; 0]);
 }
 
 #[test]

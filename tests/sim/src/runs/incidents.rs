@@ -46,6 +46,25 @@ pub fn play(seeds: impl IntoIterator<Item = u64>, diagnose: &dyn Fn(&Facts) -> D
     tally
 }
 
+/// The diagnosis of each running node now, from what all members of its ring know.
+///
+/// # Errors
+/// The first false statement in one of them, or in one from what a daemon knows by itself.
+pub fn checked_diagnoses(trial: &Trial) -> Result<Vec<Diagnosis>, String> {
+    let checked = |node, facts: Facts| {
+        let diagnosis = diagnosis::diagnose(&facts);
+        match checker::check(trial, &facts, &diagnosis) {
+            Ok(()) => Ok(diagnosis),
+            Err(error) => Err(trial.story(node, &error, &diagnosis)),
+        }
+    };
+    let of_node = |node| {
+        checked(node, trial.collect_locally(node))?;
+        checked(node, trial.collect(node))
+    };
+    trial.running().into_iter().map(of_node).collect()
+}
+
 impl Tally {
     /// Plays one incident.
     pub fn play(&mut self, seed: u64, plan: Plan, diagnose: &dyn Fn(&Facts) -> Diagnosis) {
@@ -84,7 +103,7 @@ impl Tally {
                 let (all, own) = (trial.collect(node), trial.collect_locally(node));
                 for (facts, is_complete) in [(all, true), (own, false)] {
                     let diagnosis = diagnose(&facts);
-                    let story = |what: &str| trial.story(seed, node, what, &diagnosis);
+                    let story = |what: &str| trial.story(node, what, &diagnosis);
                     let effects: usize = diagnosis
                         .incidents
                         .iter()

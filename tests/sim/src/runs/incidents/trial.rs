@@ -253,7 +253,8 @@ impl Trial {
     }
 
     /// A diagnosis with the truth beside it, for the reader of a failed test.
-    pub(super) fn story(&self, seed: u64, node: u32, what: &str, diagnosis: &Diagnosis) -> String {
+    pub(super) fn story(&self, node: u32, what: &str, diagnosis: &Diagnosis) -> String {
+        let seed = self.world.seed.value;
         let Plan {
             name,
             nodes,
