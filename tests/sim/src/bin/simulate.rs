@@ -1,6 +1,8 @@
 //! Runs the randomised simulation with many seeds. Prints every violation with the command that
 //! repeats it.
 //!
+//! A search is sized in seeds and has no time limit, so a busy machine checks as much as an idle one.
+//!
 //! ```text
 //! cargo run --release -p sim --bin simulate -- --seeds 1000
 //! cargo run --release -p sim --bin simulate -- --seed 17
@@ -10,6 +12,7 @@
 
 use std::{
     collections::BTreeMap,
+    num::{NonZeroU64, NonZeroUsize},
     panic::{AssertUnwindSafe, catch_unwind},
     process::ExitCode,
     sync::{
@@ -41,20 +44,18 @@ struct Arguments {
     /// Reduce failing cases, with at most this many runs for each.
     #[arg(long, default_missing_value = "300", num_args = 0..=1)]
     shrink: Option<usize>,
-    /// Number of seeds; 100 if there is no limit of time.
-    #[arg(long)]
-    seeds: Option<u64>,
+    /// Number of seeds.
+    #[arg(long, default_value = "100")]
+    seeds: NonZeroU64,
     /// The first seed.
     #[arg(long, default_value_t = 0)]
     from: u64,
-    /// Ends after this many minutes, even if seeds are left.
-    #[arg(long)]
-    minutes: Option<u64>,
     /// Number of threads.
-    #[arg(long, default_value_t = 2)]
-    threads: usize,
-    /// Fail if one of the rare situations did not occur.
-    #[arg(long)]
+    #[arg(long, default_value = "2")]
+    threads: NonZeroUsize,
+    /// Fail if one of the rare situations did not occur. With `--degraded`, those of lasting faults
+    /// count, and otherwise all others.
+    #[arg(long, conflicts_with_all = ["seed", "administration"])]
     require_points: bool,
     /// Print the summary as JSON.
     #[arg(long)]
@@ -76,10 +77,6 @@ fn main() -> ExitCode {
 }
 
 impl Arguments {
-    fn number_of_seeds(&self) -> Option<u64> {
-        self.seeds.or_else(|| self.minutes.is_none().then_some(100))
-    }
-
     /// Runs with the rule broken that `--mutant` names.
     #[cfg(feature = "mutants")]
     fn breaking<T>(&self, run: impl FnOnce() -> T) -> T {
@@ -181,25 +178,17 @@ struct Total {
 
 /// Runs many seeds, each once.
 fn many(arguments: &Arguments) -> ExitCode {
-    let (next, total) = (AtomicU64::new(arguments.from), Mutex::new(Total::default()));
+    let (next, total) = (AtomicU64::new(0), Mutex::new(Total::default()));
     let start = Instant::now();
-    let end = arguments
-        .number_of_seeds()
-        .map(|seeds| arguments.from.saturating_add(seeds));
-    let time = arguments
-        .minutes
-        .map(|minutes| Duration::from_secs(60 * minutes));
-    let is_over = |seed: u64| {
-        end.is_some_and(|end| seed >= end) || time.is_some_and(|time| start.elapsed() >= time)
-    };
     std::thread::scope(|scope| {
-        for _ in 0..arguments.threads {
+        for _ in 0..arguments.threads.get() {
             scope.spawn(|| {
                 loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if is_over(seed) {
+                    let index = next.fetch_add(1, Ordering::Relaxed);
+                    if index >= arguments.seeds.get() {
                         break;
                     }
+                    let seed = arguments.from.wrapping_add(index);
                     let outcome = run(arguments, seed, &arguments.case);
                     if !outcome.violations.is_empty() {
                         tell(arguments, seed, &outcome.violations);
@@ -213,7 +202,8 @@ fn many(arguments: &Arguments) -> ExitCode {
     });
     let mut total = total.into_inner().expect("all threads are done");
     total.failed.sort_unstable();
-    let expected = |point: &&str| arguments.case.degraded || !OF_DEGRADATION.contains(point);
+    // Degraded runs are slow, so there are too few of them for the rarest points of the others.
+    let expected = |point: &&str| arguments.case.degraded == OF_DEGRADATION.contains(point);
     let missing: Vec<&str> = total.points.missing().filter(expected).collect();
     if arguments.json {
         println!("{}", total.json(start.elapsed()));
@@ -265,21 +255,9 @@ impl Total {
         self.told = Some(now);
         let rate = self.seeds as f64 / now.duration_since(start).as_secs_f64();
         let (seeds, failed) = (self.seeds, self.failed.len());
-        match arguments.minutes {
-            Some(minutes) => {
-                eprint!(
-                    "{} of {minutes} minutes: {seeds} seeds",
-                    start.elapsed().as_secs() / 60
-                );
-            }
-            None => eprint!(
-                "{seeds} of {} seeds",
-                arguments.number_of_seeds().unwrap_or_default()
-            ),
-        }
         eprintln!(
-            " from {}, {failed} failed, {rate:.1} seeds/s",
-            arguments.from
+            "{seeds} of {} seeds from {}, {failed} failed, {rate:.1} seeds/s",
+            arguments.seeds, arguments.from
         );
     }
 
