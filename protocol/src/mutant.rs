@@ -127,6 +127,8 @@ mutants! {
     SilentWaitedFor,
     /// A node that was silent once is left out of all later rings.
     UnresponsiveForGood,
+    /// A link stays denied although the token that was given up has gone round.
+    LateTokenNotForgiven,
     /// A consensus timeout leaves out members whose answers to the last change are still on the way.
     DissentJudgedAtOnce,
     /// A node that gathers takes a ring that lists it for another one, unless it has installed it.

@@ -204,6 +204,7 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         }
         M::MergeAtOnce => scenario!(many_that_meet_at_once_become_one_ring_by_one_change),
         M::MembersDisplaced => scenario!(nodes_that_return_displace_no_member),
+        M::LateTokenNotForgiven => scenario!(a_late_token_prevents_no_later_merge),
         M::DissentJudgedAtOnce => {
             scenario!(a_restart_just_before_the_consensus_timeout_splits_no_members)
         }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use crate::{
     identity::{Member, NodeId},
     links::{Destination, Routing},
+    mutant,
     ring::{
         common::Common,
         timers::Timer,
@@ -177,6 +178,9 @@ impl TokenRetransmitter {
     pub(crate) fn accept(&mut self, common: &mut Common, hop: u64) -> bool {
         if hop <= self.accepted {
             return false;
+        }
+        if mutant!(LateTokenNotForgiven) {
+            self.denies_successor = false;
         }
         // All members have passed the token on, so none has acted on its copies, and the ring goes
         // on. If the link stayed denied, no larger ring would ever seem to be connected.

@@ -41,11 +41,3 @@ fn a_swarm_of_random_clusters_satisfies_every_invariant() {
         );
     }
 }
-
-/// In this run, a token arrives just after its sender has given it up. Then a node returns.
-#[test]
-fn a_late_token_prevents_no_later_merge() {
-    if let Some(violation) = run(93_966_000_109, 60).violations.first() {
-        panic!("{violation}");
-    }
-}

@@ -101,6 +101,11 @@ fn a_crash_while_only_some_members_have_installed_the_ring_splits_no_members() {
 }
 
 #[test]
+fn a_late_token_prevents_no_later_merge() {
+    plans::a_late_token_prevents_no_later_merge();
+}
+
+#[test]
 fn a_damped_node_does_not_displace_a_member_after_others_have_restarted() {
     for (is_killed, is_orderly) in [(true, false), (true, true), (false, false), (false, true)] {
         let mut world = cluster(seed!());

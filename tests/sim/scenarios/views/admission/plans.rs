@@ -1,11 +1,12 @@
-//! Moments in which a healthy member could be left out of the next ring. The mutation tests run
+//! Moments in which a healthy node could be left out of the next ring. The mutation tests run
 //! them, too. Each hop takes the same time, and the links report only what the plan says.
 
-use std::time::Duration;
+use std::{cell::RefCell, rc::Rc, time::Duration};
 
+use bytes::BytesMut;
 use protocol::{
     Member, RingSeq,
-    ring::{PeerChange, Phase, Ring, fixtures},
+    ring::{Guarantee, PeerChange, Phase, Ring, fixtures},
     wire::Frame,
 };
 use sim::rings::{Case, Fate, HOP, Rings};
@@ -98,6 +99,48 @@ pub(crate) fn a_crash_while_only_some_members_have_installed_the_ring_splits_no_
     let before = rings.monitor.rings(3);
     rings.end_fault();
     assert_eq!(next_ring(&mut rings, 3, before), [2, 3]);
+    rings.finish();
+}
+
+/// Node 3 does not get the token of node 2 in two rings in a row, so node 2 denies that link. Just
+/// then the token arrives, and the ring goes on. Later, node 4 returns.
+pub(crate) fn a_late_token_prevents_no_later_merge() {
+    let mut rings = formed(4);
+    let (before, absent) = (rings.monitor.rings(2), crash(&mut rings, 4));
+    (1..=3).for_each(|node| report(&mut rings, node, absent, PeerChange::Down));
+    assert_eq!(next_ring(&mut rings, 2, before), [1, 2, 3]);
+
+    rings.fault(|passing| lose_if(passing.is_token() && passing.from == 2));
+    rings.run_while(WAIT_MAX, |rings| rings.ring(2).is_operational());
+    rings.end_fault();
+    assert_eq!(next_ring(&mut rings, 2, before + 1), [1, 2, 3]);
+    // Node 2 is the last to install the ring, and has just passed its token on.
+    rings.drop_in_flight(|_| true);
+    let ring = rings.monitor.ring(2);
+
+    // A node that gives up a token sends it to the other members instead.
+    let given_up = Rc::new(RefCell::new(BytesMut::new()));
+    let copy = Rc::clone(&given_up);
+    rings.fault(move |passing| match passing.frame {
+        Frame::Token(token) if passing.from == 2 => {
+            if passing.to == 1 {
+                token.encode(&mut copy.borrow_mut());
+            }
+            Fate::Lose
+        }
+        _ => Fate::Pass,
+    });
+    let took = rings.run_while(WAIT_MAX, |_| given_up.borrow().is_empty());
+    assert!(took.is_some(), "node 2 gives up the token");
+    rings.end_fault();
+    // An idle token would be held for longer than node 2 waits now.
+    rings.send(3, 100, Guarantee::Safe);
+    rings.inject(rings.member(2), 3, &given_up.borrow());
+    rings.run_for(Duration::from_secs(2));
+    assert_eq!(rings.monitor.ring(2), ring, "the ring goes on");
+
+    rings.start(4);
+    assert_eq!(next_ring(&mut rings, 2, before + 2), [1, 2, 3, 4]);
     rings.finish();
 }
 
