@@ -102,12 +102,13 @@ remedies! {
 
     // Pacemaker and sbd.
 
-    /// A node that outlives its fencing would keep its resources.
-    PanicWhenFenced "panic_when_fenced" =>
-        "run `crm_attribute --name fence-reaction --update panic`"
-    /// Pacemaker does not wait long enough for a reset by sbd.
-    RaiseWatchdogTimeout "raise_watchdog_timeout" { seconds: u64 } =>
-        "run `crm_attribute --name stonith-watchdog-timeout --update {seconds}`"
+    /// A node that outlives its fencing would keep its resources. `property`: the options of
+    /// `crm_attribute` that select the one in effect, for example `--name fence-reaction`.
+    PanicWhenFenced "panic_when_fenced" { property: String } =>
+        "run `crm_attribute {property} --update panic`"
+    /// Pacemaker does not wait long enough for a reset by sbd. `property`: as above.
+    RaiseWatchdogTimeout "raise_watchdog_timeout" { property: String, seconds: u64 } =>
+        "run `crm_attribute {property} --update {seconds}`"
     /// Fast failure detection would make diskless sbd reset nodes after short stalls.
     DetectPatiently "detect_patiently" =>
         "run `corosyncctl config set totem.failure_detection patient`"

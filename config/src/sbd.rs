@@ -8,8 +8,8 @@ use crate::{detection::FailureDetection, parser::file::read_text, settings::Conf
 /// An sbd that starts with `corosync.service`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Sbd {
-    /// `SBD_WATCHDOG_TIMEOUT`, or the option `-1`. With a disk, sbd uses the value on the disk
-    /// instead. `None` if it cannot be read or understood.
+    /// `SBD_WATCHDOG_TIMEOUT`. With a disk, sbd uses the value on the disk instead. `None` if it
+    /// cannot be read or understood, or if an option may change the time to a reset.
     pub watchdog: Option<Duration>,
     /// Without a disk, sbd resets the machine whenever it doubts the daemon, pacemaker or quorum.
     pub is_diskless: bool,
@@ -27,8 +27,13 @@ const PID_FILE: &str = "/run/sbd.pid";
 const COMMON_STALL: Duration = Duration::from_secs(2);
 const FILES: [&str; 2] = ["/etc/default/sbd", "/etc/sysconfig/sbd"];
 const DEFAULT_WATCHDOG: Duration = Duration::from_secs(5);
-/// sbd feeds the watchdog until a watcher has been silent for 4 s, and looks once a second.
+/// sbd feeds the watchdog until a watcher has been silent for 4 s, and looks once a second. Only its
+/// options `-I` and `-3` change that.
 const REACTION: Duration = Duration::from_secs(5);
+
+/// The options that leave the time to a reset alone: those without a value, and those with one.
+const NEUTRAL_FLAGS: &str = "cDPRvWz";
+const NEUTRAL_WITH_VALUE: &str = "245dFnprSstw";
 
 impl Sbd {
     /// `None` if sbd is neither enabled nor running, or systemd does not run. If its settings
@@ -40,7 +45,7 @@ impl Sbd {
         if !(has_systemd && (is_enabled || Self::is_running())) {
             return None;
         }
-        let text = match FILES.iter().map(Path::new).find(|path| path.exists()) {
+        let text = match Self::file() {
             Some(path) => read_text(path).ok(),
             None => Some(String::new()),
         };
@@ -56,6 +61,29 @@ impl Sbd {
         Path::new(PID_FILE).exists()
     }
 
+    /// The file with its settings, if there is one.
+    pub fn file() -> Option<&'static Path> {
+        FILES.into_iter().map(Path::new).find(|path| path.exists())
+    }
+
+    /// Whether the running sbd has read an earlier version of its file.
+    pub fn has_file_changed() -> bool {
+        let modified = |path: &Path| path.metadata().ok()?.modified().ok();
+        match (
+            Self::file().and_then(modified),
+            modified(Path::new(PID_FILE)),
+        ) {
+            (Some(edited), Some(started)) => edited > started,
+            _ => false,
+        }
+    }
+
+    /// Whether these options are all known to leave the time to a reset alone. `-1`, `-3` and `-I`
+    /// set timeouts, for example, and with `-T` the watchdog keeps its own.
+    pub fn are_neutral(options: &str) -> bool {
+        neutral_letters(options).is_some()
+    }
+
     fn parse(text: &str) -> Self {
         let value = |name: &str| {
             let last = text.lines().rev().find_map(|line| {
@@ -66,25 +94,19 @@ impl Sbd {
             });
             last.unwrap_or_default().trim_matches(['"', '\'', ' '])
         };
-        let mut timeout = value("SBD_WATCHDOG_TIMEOUT");
-        let mut options = value("SBD_OPTS").split_whitespace();
-        while let Some(option) = options.next() {
-            match option.strip_prefix("-1") {
-                Some("") => timeout = options.next().unwrap_or(option),
-                Some(attached) => timeout = attached,
-                None => {}
-            }
-        }
-        let has_option = value("SBD_OPTS")
-            .split_whitespace()
-            .any(|word| word.starts_with("-d"));
+        let options = value("SBD_OPTS");
+        let letters = neutral_letters(options);
+        let watchdog = match value("SBD_WATCHDOG_TIMEOUT") {
+            _ if letters.is_none() || !text.lines().all(ends_its_value) => None,
+            "" => Some(DEFAULT_WATCHDOG),
+            // sbd rounds it down to seconds.
+            timeout => parse_time(timeout).map(|time| Duration::from_secs(time.as_secs())),
+        };
+        let has_disk_option = letters.is_some_and(|letters| letters.contains('d'))
+            || options.split_whitespace().any(|it| it.starts_with("-d"));
         Self {
-            watchdog: if timeout.is_empty() {
-                Some(DEFAULT_WATCHDOG)
-            } else {
-                parse_timeout(timeout)
-            },
-            is_diskless: !value("SBD_DEVICE").starts_with('/') && !has_option,
+            watchdog,
+            is_diskless: !value("SBD_DEVICE").starts_with('/') && !has_disk_option,
         }
     }
 
@@ -92,6 +114,12 @@ impl Sbd {
     /// a diskless sbd. `None` if its timeout is not known.
     pub fn reset_max(self) -> Option<Duration> {
         Some(self.watchdog? + REACTION)
+    }
+
+    /// The least time for which Pacemaker must wait for a reset by a diskless sbd: twice its timeout,
+    /// and at least 5 s more than that timeout.
+    pub fn fencing_wait_min(self) -> Option<Duration> {
+        Some(self.reset_max()?.max(2 * self.watchdog?))
     }
 
     /// Why the failure detection of this configuration is too fast for this sbd.
@@ -132,18 +160,51 @@ impl Sbd {
     }
 }
 
-/// sbd reads a time with Pacemaker's units, and rounds it down to seconds.
-fn parse_timeout(text: &str) -> Option<Duration> {
+/// A time as sbd and all versions of Pacemaker read it: a whole number, and at most one unit. They
+/// accept more, but not as it is meant: `1min 30s` and `1.5min` can both be a minute.
+pub fn parse_time(text: &str) -> Option<Duration> {
+    let text = text.trim();
     let digits = text.trim_end_matches(char::is_alphabetic);
-    let number = u64::from(digits.trim().parse::<u32>().ok()?);
-    let seconds = match text[digits.len()..].to_ascii_lowercase().as_str() {
-        "ms" | "msec" => number / 1_000,
-        "" | "s" | "sec" => number,
-        "m" | "min" => number * 60,
-        "h" | "hr" => number * 3_600,
+    let number = digits.trim_end().parse::<u32>().ok()?;
+    let unit = match text[digits.len()..].to_ascii_lowercase().as_str() {
+        _ if digits.starts_with('+') => return None,
+        "ms" | "msec" => Duration::from_millis(1),
+        "" | "s" | "sec" => Duration::from_secs(1),
+        "m" | "min" => Duration::from_secs(60),
+        "h" | "hr" => Duration::from_secs(3_600),
         _ => return None,
     };
-    Some(Duration::from_secs(seconds))
+    Some(unit * number)
+}
+
+/// The letters of these options. `None` unless each word is a neutral option or its value, so that no
+/// other spelling, such as `-vI20` or a quoted word, can hide a timeout.
+fn neutral_letters(options: &str) -> Option<String> {
+    let mut letters = String::new();
+    let mut words = options.split_whitespace();
+    while let Some(word) = words.next() {
+        let mut rest = word.strip_prefix('-')?.chars();
+        while let Some(letter) = rest.next() {
+            letters.push(letter);
+            if NEUTRAL_WITH_VALUE.contains(letter) {
+                if rest.as_str().is_empty() {
+                    words.next()?;
+                }
+                break;
+            }
+            if !NEUTRAL_FLAGS.contains(letter) {
+                return None;
+            }
+        }
+    }
+    Some(letters)
+}
+
+/// systemd continues a value on the next line after a backslash, and within quotes.
+fn ends_its_value(line: &str) -> bool {
+    let is_comment = line.trim_start().starts_with(['#', ';']);
+    let is_closed = |quote| line.matches(quote).count().is_multiple_of(2);
+    !line.ends_with('\\') && (is_comment || (is_closed('"') && is_closed('\'')))
 }
 
 #[cfg(test)]
@@ -155,8 +216,7 @@ mod tests {
         for text in [
             "SBD_WATCHDOG_TIMEOUT=1min",
             "SBD_WATCHDOG_TIMEOUT = 60000ms",
-            "SBD_OPTS=\"-v -1 60\"\nSBD_WATCHDOG_TIMEOUT=5",
-            "SBD_OPTS=-160",
+            "# sbd's own\nSBD_OPTS=\"-vW -n node-1 -S1 -5 3\"\nSBD_WATCHDOG_TIMEOUT=60",
         ] {
             assert_eq!(
                 Sbd::parse(text).watchdog,
@@ -167,8 +227,31 @@ mod tests {
         for text in [
             "SBD_WATCHDOG_TIMEOUT=$LONG",
             "SBD_WATCHDOG_TIMEOUT=60 # long",
+            "SBD_WATCHDOG_TIMEOUT=1.5min",
+            "SBD_OPTS=\"-v\n-I 20\"",
+            "SBD_OPTS=-v \\\n-I 20",
         ] {
             assert_eq!(Sbd::parse(text).watchdog, None, "{text}");
+        }
+    }
+
+    #[test]
+    fn an_option_that_may_change_the_timing_makes_it_unknown() {
+        for options in [
+            "-1 30",
+            "-130",
+            "-v1 30",
+            "-3 5",
+            "-I 20",
+            "-WvI20",
+            "-n a -I 20",
+            "-v '-I' 20",
+            "-T",
+            "-Z",
+            "$MORE",
+        ] {
+            let sbd = Sbd::parse(&format!("SBD_WATCHDOG_TIMEOUT=5\nSBD_OPTS=\"{options}\""));
+            assert_eq!(sbd.reset_max(), None, "{options}");
         }
     }
 
@@ -197,6 +280,8 @@ mod tests {
         for text in [
             "SBD_DEVICE=\"/dev/sdb;/dev/sdc\"",
             "SBD_OPTS=\"-n alpha -d /dev/sdb\"",
+            "SBD_OPTS=\"-vd /dev/sdb\"",
+            "SBD_OPTS=\"-I 20 -d /dev/sdb\"",
         ] {
             assert!(!Sbd::parse(text).is_diskless, "{text}");
         }

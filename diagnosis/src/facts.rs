@@ -25,8 +25,11 @@ pub struct Facts {
     pub has_sbd: bool,
     /// It runs now, and has no disk.
     pub runs_diskless_sbd: bool,
-    /// sbd is in use, and Pacemaker's `fence-reaction` is not `panic`.
-    pub lacks_fence_reaction: bool,
+    /// Its file was edited after it had started, so its timeouts are not known.
+    pub has_sbd_file_changed: bool,
+    /// sbd is in use, and Pacemaker's `fence-reaction` may not be `panic`: a remedy for each other
+    /// value that can be in effect.
+    pub fence_reaction_remedies: Vec<Remedy>,
     /// The original corosync runs here. `members` then has what it tells its clients.
     pub original: Option<Original>,
 }

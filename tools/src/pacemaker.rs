@@ -18,17 +18,24 @@
 //! restarts in single-node maintenance, and would start them on other nodes, too.
 
 mod cib;
+mod fencing;
+mod properties;
 mod scheduler;
 mod snapshot;
 pub(crate) mod standby;
 mod status;
+mod xml;
 
 use std::{collections::BTreeSet, time::Duration};
 
 use config::sbd::Sbd;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::cib::Cib;
+pub(crate) use self::{
+    cib::Cib,
+    fencing::{FencingSettings, WatchdogWait},
+    status::is_fencing_enabled,
+};
 use self::{
     cib::Placement,
     scheduler::Veto,
@@ -284,15 +291,14 @@ impl Maintenance {
             return refusal("fencing was disabled, or suspended by your own maintenance");
         }
         // Pacemaker would report success after a mere wait, even beside a device that has failed.
-        let timeout = cib.watchdog_timeout.as_deref().unwrap_or_default();
-        let trusts_watchdog = timeout.contains(|digit| matches!(digit, '1'..='9'));
+        let trusts_watchdog = cib.fencing.may_wait_for_watchdog();
         if trusts_watchdog || Sbd::of_this_machine().is_some_and(|sbd| sbd.is_diskless) {
             return refusal("sbd's watchdog does not reset a node whose pacemaker has stopped");
         }
         say(&format!(
             "fencing {node}, which has failed during the takeover"
         ));
-        let action = if cib.fencing_powers_off {
+        let action = if cib.fencing.powers_off {
             "--fence"
         } else {
             "--reboot"

@@ -3,13 +3,19 @@
 //!
 //! These checks read this machine's settings. Both programs need the same ones on all nodes.
 
+use std::{path::Path, time::Duration};
+
 use api::Remedy;
 use config::sbd::Sbd;
 use corosync_client::{CsError, Error, cmap::Value};
 use diagnosis::Hazard;
 use jiff::SignedDuration;
 
-use crate::{local_daemon::Daemon, pacemaker::Cib, program};
+use crate::{
+    local_daemon::Daemon,
+    pacemaker::{Cib, FencingSettings, WatchdogWait},
+    program,
+};
 
 /// The sbd that watches this daemon, if it has no disk.
 pub(crate) fn diskless_sbd(daemon: &Daemon) -> Option<Sbd> {
@@ -19,18 +25,55 @@ pub(crate) fn diskless_sbd(daemon: &Daemon) -> Option<Sbd> {
     Sbd::of_this_machine().filter(|sbd| sbd.is_diskless)
 }
 
+/// Whether systemd gives sbd the timeouts of its file, and no others. A drop-in file can do that.
+pub(crate) fn is_sbd_started_from_its_file() -> bool {
+    let properties = "--property=Environment,EnvironmentFiles,ExecStart";
+    program::run(&["systemctl", "show", properties, "sbd.service"])
+        .is_ok_and(|unit| starts_from(&unit, Sbd::file()))
+}
+
+/// `unit`: properties as `systemctl show` prints them.
+fn starts_from(unit: &str, file: Option<&Path>) -> bool {
+    let values = |name| unit.lines().filter_map(move |it| it.strip_prefix(name));
+    let files = values("EnvironmentFiles=")
+        .filter_map(|it| it.split(' ').next())
+        .map(Path::new)
+        .filter(|path| Some(*path) == file || path.exists());
+    // Such as `{ path=/usr/sbin/sbd ; argv[]=/usr/sbin/sbd $SBD_OPTS -p /run/sbd.pid watch ; ... }`.
+    let is_neutral = |command: &str| {
+        let options = command
+            .split_once("/sbd $SBD_OPTS ")
+            .and_then(|(_, rest)| rest.split_once("watch ;"));
+        options.is_some_and(|(options, _)| Sbd::are_neutral(options))
+    };
+    let sets_timeout = |it: &str| it.contains("SBD_OPTS=") || it.contains("SBD_WATCHDOG_TIMEOUT=");
+    files.eq(file)
+        && values("ExecStart=").all(is_neutral)
+        && !values("Environment=").any(sets_timeout)
+}
+
 /// The settings with which diskless sbd would not do its job at the next failure.
 pub(crate) fn hazards(daemon: &Daemon) -> Vec<Hazard> {
-    let Some(sbd) = diskless_sbd(daemon) else {
+    let Some(mut sbd) = diskless_sbd(daemon) else {
         return Vec::new();
     };
-    let unknown = sbd.watchdog.is_none().then(|| {
-        "SBD_WATCHDOG_TIMEOUT is not understood, so it is not known whether pacemaker waits long \
-         enough"
-            .to_owned()
+    let unknown = if sbd.watchdog.is_none() {
+        Some(
+            "SBD_WATCHDOG_TIMEOUT is not a plain time, a value in sbd's file has several lines, or \
+             SBD_OPTS has an option such as -1, -3 or -I",
+        )
+    } else if is_sbd_started_from_its_file() {
+        None
+    } else {
+        sbd.watchdog = None;
+        Some("sbd.service has settings of its own, see `systemctl cat sbd`")
+    };
+    let unknown = unknown.map(|why| {
+        format!("sbd's timeouts are not known, so pacemaker may not wait long enough: {why}")
     });
-    let timeout = Cib::read().ok().and_then(|cib| cib.watchdog_timeout);
-    let too_short = timeout.and_then(|timeout| short_fencing_timeout(sbd, &timeout));
+    let too_short = Cib::read()
+        .map(|cib| short_waits(sbd, &cib.fencing))
+        .unwrap_or_default();
     [
         unknown,
         automatic_restart(sbd),
@@ -43,11 +86,18 @@ pub(crate) fn hazards(daemon: &Daemon) -> Vec<Hazard> {
     .collect()
 }
 
-/// Whether a node under sbd would keep its resources running when it hears that it has been fenced.
-pub(crate) fn lacks_fence_reaction(daemon: &Daemon) -> bool {
-    daemon.is_the_systems()
-        && Sbd::of_this_machine().is_some()
-        && Cib::read().is_ok_and(|cib| !cib.panics_when_fenced)
+/// What keeps a node under sbd from leaving its resources running when it hears that it has been
+/// fenced. Empty if nothing is needed.
+pub(crate) fn fence_reaction_remedies(daemon: &Daemon) -> Vec<Remedy> {
+    if !daemon.is_the_systems() || Sbd::of_this_machine().is_none() {
+        return Vec::new();
+    }
+    let reactions = Cib::read().map(|cib| cib.fencing.other_reactions);
+    reactions
+        .unwrap_or_default()
+        .into_iter()
+        .map(|property| Remedy::PanicWhenFenced { property })
+        .collect()
 }
 
 /// Why no node of this cluster may stop, even in an orderly way.
@@ -67,37 +117,48 @@ pub(crate) const TWO_NODE_RESETS: &str = "with quorum.two_node, diskless sbd res
 
 /// Pacemaker accepts any value from sbd's own timeout on. corosync's slow failure detection often
 /// hides that this is too short.
-fn short_fencing_timeout(sbd: Sbd, setting: &str) -> Option<Hazard> {
-    let watchdog = sbd.watchdog?;
-    let reset_max = sbd.reset_max()?;
-    let Some(setting) = parse_time(setting) else {
-        let text = format!(
-            "stonith-watchdog-timeout is {setting:?}, which is not understood here; a reset by sbd \
-             can take {} s",
-            reset_max.as_secs()
-        );
-        return Some(Hazard { text, remedy: None });
+fn short_waits(sbd: Sbd, fencing: &FencingSettings) -> Vec<Hazard> {
+    let (Some(watchdog), Some(wait_min)) = (sbd.watchdog, sbd.fencing_wait_min()) else {
+        return Vec::new();
     };
-    // A negative value means twice sbd's timeout, and zero that pacemaker does not rely on the
-    // watchdog.
-    let timeout = if setting.is_negative() {
-        2 * watchdog
-    } else {
-        setting.unsigned_abs()
+    let seconds = wait_min.as_secs();
+    let hazard = |(property, wait): &(String, WatchdogWait)| {
+        let fault = match wait {
+            WatchdogWait::Off => return None,
+            WatchdogWait::Fixed(wait) if *wait >= wait_min => return None,
+            WatchdogWait::TwiceSbds if 2 * watchdog >= wait_min => return None,
+            WatchdogWait::Fixed(wait) => {
+                format!(
+                    "pacemaker takes a node for fenced after {} s",
+                    wait.as_secs()
+                )
+            }
+            WatchdogWait::TwiceSbds => {
+                "pacemaker takes a node for fenced after twice sbd's timeout".to_owned()
+            }
+            WatchdogWait::Unknown(text) => {
+                format!("pacemaker's watchdog timeout {text:?} is not understood here")
+            }
+        };
+        Some(Hazard {
+            text: format!(
+                "{fault}, but with SBD_WATCHDOG_TIMEOUT={} it must wait {seconds} s for the reset",
+                watchdog.as_secs()
+            ),
+            remedy: Some(Remedy::RaiseWatchdogTimeout {
+                property: property.clone(),
+                seconds,
+            }),
+        })
     };
-    if timeout.is_zero() || timeout >= reset_max {
-        return None;
-    }
-    let text = format!(
-        "pacemaker takes a node for fenced after {} s, but with SBD_WATCHDOG_TIMEOUT={} its reset \
-         can take {} s",
-        timeout.as_secs(),
-        watchdog.as_secs(),
-        reset_max.as_secs(),
-    );
-    let seconds = reset_max.max(2 * watchdog).as_secs();
-    let remedy = Some(Remedy::RaiseWatchdogTimeout { seconds });
-    Some(Hazard { text, remedy })
+    let repeated = fencing.repeated_watchdog_name.map(|name| Hazard {
+        text: format!(
+            "the CIB has {name} more than once, so pacemaker's fencer ignores all of its values"
+        ),
+        remedy: None,
+    });
+    let too_short = fencing.watchdog_waits.iter().filter_map(hazard);
+    too_short.chain(repeated).collect()
 }
 
 /// systemd restarts sbd together with the daemon, which ends its countdown.
@@ -114,7 +175,12 @@ fn automatic_restart(sbd: Sbd) -> Option<String> {
         ])
         .ok()
     };
-    let delay = parse_time(&property("RestartUSec")?)?.unsigned_abs();
+    let delay = property("RestartUSec")?;
+    // systemd writes zero without a unit.
+    let delay = match delay.trim() {
+        "0" => Duration::ZERO,
+        time => time.parse::<SignedDuration>().ok()?.unsigned_abs(),
+    };
     (property("Restart")?.trim() != "no" && delay <= reset_max).then(|| {
         format!(
             "systemd restarts a failed daemon after {delay:?}, which disarms sbd before its reset \
@@ -124,36 +190,58 @@ fn automatic_restart(sbd: Sbd) -> Option<String> {
     })
 }
 
-/// A time as pacemaker and systemd write it: seconds, or numbers with units.
-fn parse_time(text: &str) -> Option<SignedDuration> {
-    text.trim()
-        .parse()
-        .map(SignedDuration::from_secs)
-        .or_else(|_| text.trim().parse())
-        .ok()
-}
-
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]
-    fn pacemaker_must_wait_for_the_watchdog_and_for_sbds_reaction() {
+    fn pacemaker_must_wait_twice_the_timeout_and_for_sbds_reaction() {
         let is_short = |watchdog, setting| {
             let sbd = Sbd {
                 watchdog: Some(Duration::from_secs(watchdog)),
                 is_diskless: true,
             };
-            short_fencing_timeout(sbd, setting).is_some()
+            let cib = format!(
+                r#"<cib><nvpair name="stonith-watchdog-timeout" value="{setting}"/></cib>"#
+            );
+            let cib = roxmltree::Document::parse(&cib).unwrap();
+            !short_waits(sbd, &FencingSettings::of(&cib)).is_empty()
         };
-        assert!(is_short(5, "soon"));
-        for setting in ["10", "10s", "1min 10s", "-1", "0"] {
+        for setting in ["10", "10s", "1min", "-1", "0"] {
             assert!(!is_short(5, setting), "{setting}");
         }
-        assert!(
-            is_short(5, "9") && is_short(5, "6000ms") && is_short(60, "1min") && is_short(2, "-1")
-        );
+        // Pacemaker 2.1.5 reads the last one as a minute.
+        for (watchdog, setting) in [
+            (5, "soon"),
+            (5, "9"),
+            (5, "6000ms"),
+            (15, "29"),
+            (2, "-1"),
+            (40, "1min 30s"),
+        ] {
+            assert!(is_short(watchdog, setting), "{watchdog}, {setting}");
+        }
+    }
+
+    #[test]
+    fn a_unit_with_settings_of_its_own_is_noticed() {
+        const UNIT: &str = "\
+            ExecStart={ path=/usr/sbin/sbd ; argv[]=/usr/sbin/sbd $SBD_OPTS -p /run/sbd.pid watch ; pid=0 }\n\
+            Environment=\n\
+            EnvironmentFiles=/etc/default/sbd (ignore_errors=yes)\n";
+        let is_plain = |unit: &str| starts_from(unit, Some(Path::new("/etc/default/sbd")));
+        assert!(is_plain(UNIT));
+        for (old, new) in [
+            ("-p", "-I 20 -p"),
+            ("$SBD_OPTS", "-1 30 $SBD_OPTS"),
+            ("Environment=", "Environment=SBD_OPTS=-I20"),
+            (
+                "Environment=",
+                "EnvironmentFiles=/dev/null (ignore_errors=no)",
+            ),
+            ("/etc/default/sbd", "/nowhere"),
+        ] {
+            assert!(!is_plain(&UNIT.replace(old, new)), "{new}");
+        }
     }
 }

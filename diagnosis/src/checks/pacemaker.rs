@@ -1,6 +1,6 @@
 //! Finds disagreements between pacemaker and the ring, and anything that blocks failover.
 
-use api::{FencingMode, NodeState, QuorumOption, Remedy};
+use api::{FencingMode, NodeState, QuorumOption};
 
 use super::found::Found;
 use crate::{
@@ -16,13 +16,22 @@ pub(super) fn check(facts: &Facts, found: &mut Found) {
         problem.check(guide("Fence with sbd", "pacemaker"));
         problem.propose(hazard.remedy.clone());
     }
-    if facts.lacks_fence_reaction {
+    if !facts.fence_reaction_remedies.is_empty() {
         let text = "fence-reaction is not panic: if sbd has not reset a node that the others take \
                     for fenced, pacemaker exits there and leaves its resources running, so they \
                     can run on two nodes";
+        let problem = found.add(Warning, Cause::SbdSettings, [], text);
+        for remedy in &facts.fence_reaction_remedies {
+            problem.propose(remedy.clone());
+        }
+    }
+    if facts.has_sbd_file_changed {
+        let text = "sbd's file was edited after sbd had started, so it is not known whether \
+                    pacemaker waits long enough for the timeouts in use; sbd reads the file when \
+                    it starts with the daemon";
         found
             .add(Warning, Cause::SbdSettings, [], text)
-            .propose(Remedy::PanicWhenFenced);
+            .check(guide("Fence with sbd", "pacemaker"));
     }
     let local = &facts.members.local;
     let is_unknown = matches!(local.fencing, FencingMode::None | FencingMode::Pacemaker);

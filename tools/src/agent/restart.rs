@@ -49,7 +49,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// How long resources may take to stop and start. Pacemaker's unit allows as much for a shutdown.
 const TRANSITION_MAX: Duration = Duration::from_secs(30 * 60);
-/// How long pacemaker may be idle before it acts on the standby, as with `transition-delay`.
+/// How long pacemaker may be idle before it acts on the standby, beyond its `transition-delay`.
 const REACTION_MAX: Duration = Duration::from_secs(30);
 /// After this time and a stall of the ring, pacemaker starts without quorum.
 const QUORUM_MAX: Duration = Duration::from_secs(30);
@@ -179,12 +179,15 @@ fn await_evacuation(daemon: &Daemon, before: &NodeState) -> Result<(), Failure> 
         match standby::evacuation()? {
             Evacuation::Done => return Ok(()),
             Evacuation::Busy => last_busy = Instant::now(),
-            Evacuation::Stuck(resource) if last_busy.elapsed() >= REACTION_MAX => {
+            Evacuation::Stuck {
+                resource,
+                transition_delay,
+            } if last_busy.elapsed() >= transition_delay + REACTION_MAX => {
                 return Err(Failure::new(format_args!(
                     "pacemaker does not move {resource} away: see crm_mon"
                 )));
             }
-            Evacuation::Stuck(_) => {}
+            Evacuation::Stuck { .. } => {}
         }
         thread::sleep(POLL_INTERVAL);
     }

@@ -144,7 +144,8 @@ fn add_machine(daemon: &Daemon, facts: &mut Facts) {
     let local = &facts.members.local;
     facts.sbd_hazards = [watchdog::hazards(daemon), objections_of_sbd(daemon, facts)].concat();
     facts.runs_diskless_sbd = watchdog::diskless_sbd(daemon).is_some() && Sbd::is_running();
-    facts.lacks_fence_reaction = watchdog::lacks_fence_reaction(daemon);
+    facts.has_sbd_file_changed = facts.runs_diskless_sbd && Sbd::has_file_changed();
+    facts.fence_reaction_remedies = watchdog::fence_reaction_remedies(daemon);
     if daemon.is_the_systems() {
         // Both are empty without the package or without systemd.
         let ask = |words: &[&str]| program::run(words).unwrap_or_default();

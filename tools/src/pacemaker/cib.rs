@@ -1,10 +1,17 @@
 //! What the maintenance needs from pacemaker's configuration and status, the CIB.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use roxmltree::{Document, Node};
 
-use super::SET;
+use super::{
+    FencingSettings, SET,
+    properties::{Properties, TRANSITION_DELAY, parse_interval},
+    xml::value,
+};
 use crate::{Failure, program::run};
 
 /// Values by name.
@@ -40,12 +47,10 @@ pub(crate) struct Cib {
     /// `cib-bootstrap-options` turns the maintenance mode off. That set comes before all others,
     /// whatever their score.
     pub(super) overrides_maintenance: bool,
-    /// How long pacemaker waits for a node to reset itself, as it is written.
-    pub(crate) watchdog_timeout: Option<String>,
-    /// `fence-reaction` is `panic`.
-    pub(crate) panics_when_fenced: bool,
-    /// `stonith-action` keeps a fenced node off.
-    pub(super) fencing_powers_off: bool,
+    pub(crate) fencing: FencingSettings,
+    /// `transition-delay`: how long the controller stays idle after a change. Zero if it is not
+    /// understood.
+    pub(super) transition_delay: Duration,
     /// The whole text, as it will be after that maintenance.
     pub(super) without_maintenance: String,
 }
@@ -76,6 +81,13 @@ impl Cib {
         let mut cib = Self {
             version_xpath: format!("/cib{}", version.concat()),
             has_quorum: is_true(value(root, "have-quorum")),
+            fencing: FencingSettings::of(&document),
+            transition_delay: Properties::of(&document)
+                .in_effect(TRANSITION_DELAY)
+                .iter()
+                .filter_map(|setting| parse_interval(setting.value.as_deref()?))
+                .max()
+                .unwrap_or_default(),
             without_maintenance: text.to_owned(),
             ..Self::default()
         };
@@ -107,15 +119,6 @@ impl Cib {
                 }
                 ("cib-bootstrap-options", "maintenance-mode") => {
                     self.overrides_maintenance |= !is_true(value(pair, "value"));
-                }
-                (_, "fence-reaction" | "fencing-reaction") => {
-                    self.panics_when_fenced = value(pair, "value").eq_ignore_ascii_case("panic");
-                }
-                (_, "stonith-action" | "fencing-action") => {
-                    self.fencing_powers_off = value(pair, "value") != "reboot";
-                }
-                (_, "stonith-watchdog-timeout" | "fencing-watchdog-timeout") => {
-                    self.watchdog_timeout = Some(value(pair, "value").to_owned());
                 }
                 _ => {}
             }
@@ -176,11 +179,6 @@ pub(super) fn parse_xml(text: &str) -> Result<Document<'_>, Failure> {
 /// Without the number of a clone's instance.
 pub(super) fn resource_name<'a>(resource: Node<'a, '_>) -> &'a str {
     value(resource, "id").split(':').next().unwrap_or_default()
-}
-
-/// An XML attribute; empty if it is absent.
-pub(super) fn value<'a>(element: Node<'a, '_>, name: &str) -> &'a str {
-    element.attribute(name).unwrap_or_default()
 }
 
 pub(super) fn is_true(value: &str) -> bool {

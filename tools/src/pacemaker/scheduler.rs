@@ -4,7 +4,10 @@ use std::{collections::BTreeSet, fs};
 
 use roxmltree::Node;
 
-use super::cib::{Cib, Placement, parse_xml, resource_name, value};
+use super::{
+    cib::{Cib, Placement, parse_xml, resource_name},
+    xml::value,
+};
 use crate::{Failure, join, program::Program};
 
 /// Which actions keep the maintenance from ending.

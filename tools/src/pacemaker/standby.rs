@@ -4,6 +4,8 @@
 //! It is a transient attribute, which pacemaker erases when the node leaves. So it cannot outlast
 //! the restart or a power loss. An administrator's standby is a permanent attribute, and stays.
 
+use std::time::Duration;
+
 use super::{Cib, cib::is_true, idle_cib, idle_cib_soon, local_name, status::ClusterStatus};
 use crate::{Failure, program::run};
 
@@ -12,8 +14,11 @@ use crate::{Failure, program::run};
 pub(crate) enum Evacuation {
     Done,
     Busy,
-    /// Pacemaker is idle, but this resource is still here.
-    Stuck(String),
+    /// Pacemaker is idle, but this resource is still here. It acts only after `transition_delay`.
+    Stuck {
+        resource: String,
+        transition_delay: Duration,
+    },
 }
 
 /// Waits until pacemaker is idle, and checks that this node can go into standby.
@@ -43,7 +48,10 @@ pub(crate) fn evacuation() -> Result<Evacuation, Failure> {
         return Ok(Evacuation::Busy);
     }
     let remaining = status.resources.into_iter().find(|it| it.node == node);
-    Ok(remaining.map_or(Evacuation::Done, |it| Evacuation::Stuck(it.name)))
+    Ok(remaining.map_or(Evacuation::Done, |it| Evacuation::Stuck {
+        resource: it.name,
+        transition_delay: cib.transition_delay,
+    }))
 }
 
 /// Fails until this node is online without the standby.

@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 use roxmltree::Node;
 use serde::{Deserialize, Serialize};
 
-use super::cib::{parse_xml, resource_name, value};
+use super::{
+    cib::{parse_xml, resource_name},
+    xml::value,
+};
 use crate::{Failure, program::run};
 
 /// The cluster at one moment.
@@ -42,7 +45,7 @@ impl ClusterStatus {
             match element.tag_name().name() {
                 "cluster_options" => {
                     status.is_in_maintenance = is("maintenance-mode");
-                    status.fences = is("stonith-enabled");
+                    status.fences = is_fencing_enabled(element);
                 }
                 "node" if value(element, "type") == "member" && is("online") => {
                     let obstacles = ["standby", "maintenance", "pending", "unclean", "shutdown"];
@@ -81,4 +84,12 @@ impl ClusterStatus {
             });
         }
     }
+}
+
+/// From the element `cluster_options`. Since Pacemaker 3.0.2 it has both names, and the old one is
+/// deprecated.
+pub(crate) fn is_fencing_enabled(options: Node<'_, '_>) -> bool {
+    ["fencing-enabled", "stonith-enabled"]
+        .into_iter()
+        .any(|name| value(options, name) == "true")
 }

@@ -92,7 +92,7 @@ pub(crate) fn sbd_resets_are_avoided_while_a_node_is_removed_and_added() {
         assert_refused(
             testbed,
             "corosyncctl doctor",
-            "after 6 s, but with SBD_WATCHDOG_TIMEOUT=5 its reset can take 10 s",
+            "after 6 s, but with SBD_WATCHDOG_TIMEOUT=5 it must wait 10 s",
         );
         testbed.machines.run(
             1,

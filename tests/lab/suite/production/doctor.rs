@@ -7,7 +7,7 @@ use lab::{
         Fencing::{DisklessSbd, Power, SbdWithDisk},
         Setup, Testbed,
         Topology::{Qdevice, ThreeNodes, TwoNode},
-        Violation,
+        Tuning, Violation,
     },
     sandbox::Test,
     system_tests,
@@ -26,6 +26,7 @@ pub(super) fn tests() -> Vec<Test> {
         tests.extend(system_tests![
             [MACHINES] unsafe_settings_of_three_nodes_are_named,
             [MACHINES] unsafe_settings_of_a_pair_are_named,
+            [MACHINES] the_properties_in_effect_are_judged_and_repaired,
         ]);
     }
     tests
@@ -98,18 +99,76 @@ pub(crate) fn unsafe_settings_of_sbd_are_repaired_on_both_daemons() {
                     assert!(answer.contains("diskless sbd"), "{answer}");
                 }
             }
-            repair(testbed, &Remedy::PanicWhenFenced)?;
+            repair(testbed, &panic_through("--name fence-reaction"))?;
             testbed.operate(
                 1,
                 "crm_attribute --name stonith-watchdog-timeout --update 6",
             )?;
-            repair(testbed, &Remedy::RaiseWatchdogTimeout { seconds: 10 })?;
+            repair(testbed, &raise_wait_to(10))?;
             testbed.machines.run(
                 1,
                 "! corosyncctl doctor --json | grep -e critical -e sbd_settings",
             );
             testbed.outlast_watchdog()
         });
+    }
+}
+
+/// The Pacemaker of these machines is older than 3.0.2, so it ignores the new names.
+fn the_properties_in_effect_are_judged_and_repaired() {
+    const IS_CONTENT: &str =
+        "corosyncctl doctor --json >/run/doctor; ! grep sbd_settings /run/doctor";
+    const SECOND_SET: &str = r#"cibadmin --create --scope crm_config --xml-text '
+        <cluster_property_set id="second" score="INFINITY">
+          <nvpair id="second-old" name="fence-reaction" value="panic"/>
+          <nvpair id="second-new" name="fencing-reaction" value="panic"/>
+          <nvpair id="second-wait" name="fencing-watchdog-timeout" value="60"/>
+        </cluster_property_set>'"#;
+    const DROP_IN: &str = "/run/systemd/system/sbd.service.d";
+    let setup = Setup {
+        tuning: Tuning::Guide,
+        ..Setup::new(DisklessSbd, ThreeNodes)
+    };
+    on_testbed(setup, |testbed| {
+        testbed.machines.run(1, IS_CONTENT);
+        testbed.operate(
+            1,
+            &format!(
+                "crm_attribute --name fence-reaction --update stop && \
+                 crm_attribute --name stonith-watchdog-timeout --update 20 && {SECOND_SET}"
+            ),
+        )?;
+        let in_effect = "--name fence-reaction --id fence-fence-reaction";
+        repair(testbed, &panic_through(in_effect))?;
+        repair(testbed, &raise_wait_to(30))?;
+        testbed.machines.run(1, IS_CONTENT);
+
+        testbed.machines.run(
+            1,
+            &format!(
+                "mkdir {DROP_IN} && printf '[Service]\\nEnvironment=SBD_OPTS=-I20\\n' >{DROP_IN}/slow.conf && \
+                 systemctl daemon-reload"
+            ),
+        );
+        await_doctor(testbed, "^critical.*sbd.service has settings of its own")?;
+        testbed
+            .machines
+            .run(1, r#"echo 'SBD_OPTS="-vI 20"' >>/etc/default/sbd"#);
+        await_doctor(testbed, "^critical.*timeouts are not known.*SBD_OPTS")?;
+        await_doctor(testbed, "^warning.*edited after sbd had started").map(drop)
+    });
+}
+
+fn panic_through(property: &str) -> Remedy {
+    Remedy::PanicWhenFenced {
+        property: property.to_owned(),
+    }
+}
+
+fn raise_wait_to(seconds: u64) -> Remedy {
+    Remedy::RaiseWatchdogTimeout {
+        property: "--name stonith-watchdog-timeout".to_owned(),
+        seconds,
     }
 }
 

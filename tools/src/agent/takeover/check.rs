@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeSet, fs, path::Path, time::Duration};
 
-use api::Remedy;
 use config::{edit::ConfigText, unit::UnitFile};
 use corosync_client::votequorum::InfoFlags;
 use diagnosis::proxmox::SlowFailover;
@@ -204,11 +203,10 @@ impl Checks {
                 ));
             }
         }
-        if watchdog::lacks_fence_reaction(&ring::daemon()) {
+        for remedy in watchdog::fence_reaction_remedies(&ring::daemon()) {
             self.findings.push(Finding::Note(format!(
                 "a node that outlives its fencing by sbd would keep its resources running, so they \
-                 could run on two nodes: {}",
-                Remedy::PanicWhenFenced
+                 could run on two nodes: {remedy}"
             )));
         }
         self.findings.extend(

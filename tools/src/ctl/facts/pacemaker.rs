@@ -12,7 +12,11 @@ use diagnosis::{Fencing, Pacemaker, PacemakerNode, ResourceStart};
 use jiff::Timestamp;
 use roxmltree::{Document, Node};
 
-use crate::{local_daemon::Daemon, pacemaker, program::Program};
+use crate::{
+    local_daemon::Daemon,
+    pacemaker::{self, FencingSettings},
+    program::Program,
+};
 
 /// Where Debian and Red Hat install it.
 const CRM_MON: &str = "/usr/sbin/crm_mon";
@@ -93,7 +97,7 @@ fn parse(report: &str) -> Option<Pacemaker> {
     Some(Pacemaker {
         nodes: nodes.filter_map(node).collect(),
         has_quorum: first("current_dc", "with_quorum") == Some("true"),
-        fences: first("cluster_options", "stonith-enabled") != Some("false"),
+        fences: all("cluster_options").all(pacemaker::is_fencing_enabled),
         is_in_maintenance: first("cluster_options", "maintenance-mode") == Some("true"),
         ignores_quorum: first("cluster_options", "no-quorum-policy") == Some("ignore"),
         failures: all("failure").count(),
@@ -136,26 +140,9 @@ fn fencing(event: Node<'_, '_>, ids: &BTreeMap<&str, u32>) -> Option<Fencing> {
 /// Adds how nodes would be fenced, and where resources have started.
 fn add_cib(text: &str, found: &mut Pacemaker) -> Option<()> {
     let document = Document::parse(text).ok()?;
-    let is_set = |names: &[&str]| {
-        document.descendants().any(|pair| {
-            let value = pair.attribute("value").unwrap_or("0");
-            names.contains(&pair.attribute("name").unwrap_or_default())
-                && !matches!(value, "" | "0" | "0s")
-        })
-    };
-    let has_device = document.descendants().any(|element| {
-        matches!(element.tag_name().name(), "primitive" | "template")
-            && element.attribute("class") == Some("stonith")
-    });
-    let has_watchdog = is_set(&["stonith-watchdog-timeout", "fencing-watchdog-timeout"]);
-    let delays = [
-        "priority-fencing-delay",
-        "pcmk_delay_base",
-        "pcmk_delay_max",
-        "delay",
-    ];
-    found.lacks_fence_device = !has_device && !has_watchdog;
-    found.fences_without_delay = has_device && !is_set(&delays);
+    let settings = FencingSettings::of(&document);
+    found.lacks_fence_device = !settings.has_device && !settings.always_waits_for_watchdog();
+    found.fences_without_delay = settings.has_device && settings.delays == Some(Duration::ZERO);
     found.starts = document.descendants().filter_map(start).collect();
     Some(())
 }
