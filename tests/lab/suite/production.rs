@@ -12,6 +12,7 @@ use lab::{
 };
 
 pub(crate) mod changes;
+mod delays;
 mod differences;
 pub(crate) mod doctor;
 mod faults;
@@ -28,6 +29,7 @@ pub(crate) fn tests() -> Vec<Test> {
         search::tests(),
         takeover::tests(),
         faults::tests(),
+        delays::tests(),
         maintenance::tests(),
         interrupted::tests(),
         changes::tests(),

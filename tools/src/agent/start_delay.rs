@@ -19,13 +19,14 @@ use super::{
     unit::{COROSYNC, PACEMAKER, SBD, Unit},
     uptime,
 };
-use crate::{Failure, local_daemon::Daemon, say};
+use crate::{Failure, local_daemon::Daemon, pacemaker::FencingSettings, say, watchdog};
 
-/// Enough for a fence agent and the usual delay in a pair.
-const FENCE_AGENT_MAX: Duration = Duration::from_secs(30);
+/// For a busy machine, on which sbd and the eviction are late.
+const MARGIN: Duration = Duration::from_secs(30);
 
-/// For a timeout that cannot be read. A wait that is too long delays a node that has failed anyway,
-/// but one that is too short allows two writers.
+/// For a time that this node cannot know: a setting that is not understood, or how long the others
+/// need to fence it. A wait that is too long delays a node that has failed anyway, but one that is
+/// too short allows two writers.
 const UNKNOWN_MAX: Duration = Duration::from_secs(300);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -42,7 +43,13 @@ pub(super) fn await_fencing() -> Result<(), Failure> {
     let ended = time_of(COROSYNC, "ActiveExit")?;
     // An orderly stop ends both units, so sbd is not older than the end of the daemon.
     if has_sbd_outlived(ended)? {
-        wait_for_sbd("the daemon", ended)?;
+        // The others do not fence a node whose Pacemaker has stopped.
+        let limit = if had_pacemaker(ended)? {
+            fencing_max()
+        } else {
+            self_reset_max()
+        };
+        wait_for_sbd("the daemon", ended, limit)?;
     }
     let answer = if had_pacemaker(ended)? { "yes" } else { "no" };
     fs::write(
@@ -63,7 +70,7 @@ fn await_reset_for_pacemaker() -> Result<(), Failure> {
     let ended = time_of(PACEMAKER, "ActiveExit")?;
     // If only the main process was killed, its successor adopts the others, and nobody is fenced.
     if was_killed && has_sbd_outlived(ended)? && !has_controller().unwrap_or(false) {
-        wait_for_sbd("pacemaker", ended)?;
+        wait_for_sbd("pacemaker", ended, fencing_max())?;
     }
     Ok(())
 }
@@ -83,14 +90,14 @@ pub(super) fn await_reset() -> Result<(), Failure> {
     }
     let ended = time_of(COROSYNC, "ActiveExit")?;
     if had_pacemaker(ended)? && has_sbd_outlived(ended)? {
-        wait_for_sbd("the daemon", ended)?;
+        wait_for_sbd("the daemon", ended, fencing_max())?;
     }
     Ok(())
 }
 
-/// Waits while sbd runs, until it must have reset the node whose `program` has `ended`.
-fn wait_for_sbd(program: &str, ended: Duration) -> Result<(), Failure> {
-    let until = ended + reset_max();
+/// Waits while sbd runs, at most until `limit` has passed since `program` has `ended`.
+fn wait_for_sbd(program: &str, ended: Duration, limit: Duration) -> Result<(), Failure> {
+    let until = ended + limit;
     if uptime() < until {
         say(&format!(
             "{program} has ended while {} was running: waiting up to {} s, so that this node can \
@@ -105,11 +112,39 @@ fn wait_for_sbd(program: &str, ended: Duration) -> Result<(), Failure> {
     Ok(())
 }
 
-/// With a disk, sbd acts only when the others have missed this node and have written their message.
-fn reset_max() -> Duration {
-    let watchdog = Sbd::of_this_machine().and_then(Sbd::reset_max);
-    let eviction = configuration().map(|it| it.executive.links.peer_timeout);
-    eviction.unwrap_or(UNKNOWN_MAX) + watchdog.unwrap_or(UNKNOWN_MAX) + FENCE_AGENT_MAX
+/// How long sbd may need to reset a node that has failed under Pacemaker.
+///
+/// With a disk, sbd acts only on the message of another node. That node first waits for Pacemaker's
+/// fencing delays. Before that, it may have to elect a controller, wait for a quorum device, or try
+/// other fence devices, and nothing here shows how long that takes. The sender then takes the reset
+/// for granted, whether or not an sbd has read its message.
+///
+/// Any fence device counts, because sbd's file need not show the disk that the running sbd has. A
+/// diskless sbd resets the node long before the longer wait is over.
+fn fencing_max() -> Duration {
+    let delays = match FencingSettings::stored() {
+        Some(settings) if !settings.has_device => return self_reset_max(),
+        settings => settings.and_then(|it| it.delays),
+    };
+    eviction_max() + delays.unwrap_or(UNKNOWN_MAX) + UNKNOWN_MAX.max(watchdog_max() + MARGIN)
+}
+
+/// How long sbd may need to reset the node without a message.
+fn self_reset_max() -> Duration {
+    eviction_max() + watchdog_max() + MARGIN
+}
+
+fn watchdog_max() -> Duration {
+    if Sbd::has_file_changed() || !watchdog::is_sbd_started_from_its_file() {
+        return UNKNOWN_MAX;
+    }
+    Sbd::of_this_machine()
+        .and_then(Sbd::reset_max)
+        .unwrap_or(UNKNOWN_MAX)
+}
+
+fn eviction_max() -> Duration {
+    configuration().map_or(UNKNOWN_MAX, |it| it.executive.links.peer_timeout)
 }
 
 fn configuration() -> Option<Config> {
