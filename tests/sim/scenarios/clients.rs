@@ -1,5 +1,6 @@
 //! The services as their clients see them.
 
+mod evictions;
 mod executive;
 mod pacemaker;
 mod proxmox;

@@ -185,10 +185,16 @@ impl Stack {
         Some(())
     }
 
+    /// Whether the daemon to which the programs have connected still runs. They may not have noticed
+    /// its end yet.
+    pub(super) fn has_daemon(&self, world: &World) -> bool {
+        world.is_open(self.sbd_votes)
+    }
+
     /// Runs the start and sbd. Returns whether the timer was due.
     pub(super) fn run(&mut self, world: &mut World) -> bool {
         let now = world.now();
-        if !world.is_open(self.sbd_votes) {
+        if !self.has_daemon(world) {
             self.daemon_ended.get_or_insert(now);
         }
         while let Some(reply) = world.read_reply(self.sbd_votes) {

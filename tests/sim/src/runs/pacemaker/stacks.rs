@@ -141,7 +141,7 @@ impl Stacks {
         let is_known = |it: &&Eviction| {
             let witness = self.get(it.witness);
             view.members.contains(&it.witness.0)
-                && witness.is_some_and(|stack| stack.daemon_ended.is_none())
+                && witness.is_some_and(|stack| stack.has_daemon(world))
         };
         let mut own = self
             .evictions
