@@ -39,6 +39,10 @@ pub struct Views {
     cpg_owes: VecDeque<(RingId, Arc<[u32]>)>,
     /// The last view of cpg was one of those.
     is_cpg_late: bool,
+    /// The view before the listed one, until cpg has named the listed one.
+    former: Option<RingId>,
+    /// The last event of cpg was the join of a process.
+    has_join: bool,
 }
 
 /// For the sequence number and representative of each ring: pairs of a node that had quorum until
@@ -99,6 +103,7 @@ impl Views {
                 let Some((last, former, former_incarnations)) = before else {
                     return Ok(());
                 };
+                self.former = Some(last);
                 let mut told = [self.quorum.map(|(ring, _)| ring), self.cpg];
                 // The incarnations of a ring of several are unknown only if it had ended.
                 let had_ended = former_incarnations.is_empty() && former.len() > 1;
@@ -171,6 +176,14 @@ impl Views {
                     .listed
                     .iter()
                     .any(|(.., incarnations)| incarnations.is_empty());
+                let has_join = std::mem::take(&mut self.has_join);
+                if has_join && self.cpg_owes.is_empty() && self.former == Some(*ring) {
+                    // The last messages have waited for a verdict of "no quorum" on the listed view.
+                    self.cpg = Some(*ring);
+                    return Ok(());
+                }
+                self.former
+                    .take_if(|_| self.quorum.is_some_and(|(id, _)| id == *ring));
                 let is_behind = self.is_cpg_late || has_ended || !self.cpg_owes.is_empty();
                 let is_repeated = self.cpg.replace(*ring) == Some(*ring) && is_behind;
                 let owed = if is_repeated {
@@ -187,6 +200,7 @@ impl Views {
                 }
             }
             Event::Cpg(cpg::Event::ConfigurationChange { joined, .. }) => {
+                self.has_join = !joined.is_empty();
                 let owed = self.cpg_owes.front().map(|(_, named)| named);
                 let named = owed.or(self.listed.as_ref().map(|(_, named, _)| named));
                 let is_unnamed = |node| named.is_some_and(|named| !named.contains(&node));
