@@ -135,6 +135,15 @@ impl Setup {
         2 * self.watchdog()
     }
 
+    /// How much later a daemon that has crashed starts again if nobody fences its node, because an
+    /// sbd with a disk may still get a message.
+    pub(super) fn start_delay_max(self) -> Duration {
+        match self.fencing {
+            Fencing::SbdWithDisk => Duration::from_secs(300),
+            Fencing::Power | Fencing::DisklessSbd => Duration::ZERO,
+        }
+    }
+
     pub(super) fn create_machines(self) -> Containers {
         let has_spare =
             self.has_spare || matches!(self.topology, Topology::Qdevice | Topology::Arbiter);

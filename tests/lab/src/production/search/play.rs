@@ -154,7 +154,7 @@ impl<'a> Play<'a> {
                 self.testbed.machines.power_on(&down);
                 continue;
             }
-            if self.last_fault.elapsed() > RECOVERY_MAX {
+            if self.last_fault.elapsed() > self.testbed.setup.start_delay_max() + RECOVERY_MAX {
                 return health.inspect_err(|_| self.outcome.stall = self.find_stall());
             }
         }
