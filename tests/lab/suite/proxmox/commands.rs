@@ -20,7 +20,6 @@ pub(super) fn tests() -> Vec<Test> {
         [MACHINES] our_changes_survive_an_edit_and_a_join,
         [MACHINES] the_arbiter_survives_an_edit_and_saves_the_last_node,
         [MACHINES] a_pair_switches_from_a_qdevice_to_the_arbiter_and_keeps_quorum,
-        [MACHINES] commands_that_would_harm_proxmox_are_refused,
         [MACHINES] doctor_names_a_token_that_outlasts_the_watchdog,
     ]
 }
@@ -138,22 +137,6 @@ fn a_pair_switches_from_a_qdevice_to_the_arbiter_and_keeps_quorum() {
     bed.cut_power(1);
     bed.await_condition(2, "pvecm status | grep 'Nodes: *1$'");
     bed.await_health();
-}
-
-fn commands_that_would_harm_proxmox_are_refused() {
-    let mut bed = Testbed::start(Setup::new(3));
-    for (command, advice) in [
-        (
-            format!("node add {}", Network::address(4)).as_str(),
-            "with pvecm",
-        ),
-        ("node remove node3", "with pvecm"),
-    ] {
-        let refusal = bed.run(1, &format!("! corosyncctl {command}"));
-        assert!(refusal.contains(advice), "{refusal}");
-    }
-    bed.await_configuration();
-    assert_eq!(bed.machines.key(1, "totem.config_version"), "1");
 }
 
 pub(crate) fn doctor_names_a_token_that_outlasts_the_watchdog() {

@@ -42,6 +42,8 @@ fn a_change_that_is_refused_or_rejected_leaves_the_settings_as_they_were() {
             "! EDITOR='sed -i s/node3/node9/' corosyncctl config edit",
             "with pvecm",
         ),
+        ("! corosyncctl node add 192.0.2.4", "with pvecm"),
+        ("! corosyncctl node remove node3", "with pvecm"),
         ("! corosyncctl init other --force", "with pvecm"),
         (
             "! corosyncctl convert -o /etc/corosync/corosync.toml",
