@@ -188,6 +188,12 @@ words! {
         Duplicate "duplicate"
         /// The node lacks its secret.
         NoSecret "no_secret"
+        /// Only nodes outside this partition have the latest changes.
+        Outdated "outdated"
+        /// It does not know which nodes have the latest changes.
+        NoRecord "no_record"
+        /// It cannot write its record.
+        CannotStore "cannot_store"
     }
 }
 

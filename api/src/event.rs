@@ -282,6 +282,9 @@ events! {
         arbiter: SocketAddr,
         /// The reason.
         cause: ArbiterLoss,
+        /// The nodes that it last knew to have the latest changes.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        current: Vec<u32>,
     },
     /// An arbiter has begun to answer.
     ArbiterAnswers "arbiter_answers" {

@@ -1,6 +1,6 @@
 //! The sentence for each event, as the log and the history have it.
 
-use std::fmt;
+use std::{fmt, net::SocketAddr};
 
 use crate::{
     Remedy,
@@ -179,15 +179,11 @@ fn sentence(event: &NodeEvent) -> String {
             cause.clause()
         ),
         DeviceVotes => "the quorum device votes for this node".to_owned(),
-        ArbiterLost { arbiter, cause } if *cause == ArbiterLoss::Duplicate => {
-            format!("two machines answer as the arbiter at {arbiter}, so its vote does not count")
-        }
-        ArbiterLost { arbiter, cause } if *cause == ArbiterLoss::NoSecret => {
-            format!(
-                "this node lacks the secret of the arbiter at {arbiter}, and cannot ask for its vote"
-            )
-        }
-        ArbiterLost { arbiter, .. } => format!("the arbiter at {arbiter} does not answer"),
+        ArbiterLost {
+            arbiter,
+            cause,
+            current,
+        } => arbiter_lost(*arbiter, *cause, current),
         ArbiterAnswers { arbiter } => format!("the arbiter at {arbiter} answers"),
         ClientCutOff {
             program, pid, rule, ..
@@ -264,6 +260,34 @@ fn sentence(event: &NodeEvent) -> String {
         }
         Unknown => "an event of another release".to_owned(),
     }
+}
+
+fn arbiter_lost(arbiter: SocketAddr, cause: ArbiterLoss, current: &[u32]) -> String {
+    match cause {
+        ArbiterLoss::Duplicate => {
+            format!("two machines answer as the arbiter at {arbiter}, so its vote does not count")
+        }
+        ArbiterLoss::NoSecret => format!(
+            "this node lacks the secret of the arbiter at {arbiter}, and cannot ask for its vote"
+        ),
+        ArbiterLoss::Outdated => format!(
+            "the arbiter at {arbiter} waits for {}, which may have made changes that this node lacks",
+            any_of(current)
+        ),
+        ArbiterLoss::NoRecord => {
+            format!("the arbiter at {arbiter} has no record of which nodes have the latest changes")
+        }
+        ArbiterLoss::CannotStore => format!("the arbiter at {arbiter} cannot store its record"),
+        ArbiterLoss::Silent | ArbiterLoss::Unknown => {
+            format!("the arbiter at {arbiter} does not answer")
+        }
+    }
+}
+
+/// "node 1", or "one of nodes 1 and 2".
+pub fn any_of(ids: &[u32]) -> String {
+    let one_of = if ids.len() > 1 { "one of " } else { "" };
+    format!("{one_of}{}", list_ids(ids))
 }
 
 fn missing_votes(why: &QuorumReason) -> String {

@@ -164,6 +164,9 @@ remedies! {
     AskQnetdAgain "ask_qnetd_again" =>
         "if corosync-qnetd has chosen nodes that have failed since, run `systemctl restart \
          corosync-qdevice`"
+    /// An arbiter cannot write to its state directory.
+    RepairArbiterDisk "repair_arbiter_disk" =>
+        "repair the arbiter's state directory: `journalctl -u corosync-arbiter` there shows the error"
     /// The expected votes cannot be raised again after a force.
     UndoForce "undo_force" =>
         "to end the force, and any quorum that depends on it, run `corosyncctl quorum force \

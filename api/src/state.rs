@@ -337,6 +337,19 @@ pub struct Arbiter {
     pub status: ArbiterStatus,
     /// The latest round-trip time in milliseconds. `None` while it does not answer.
     pub round_trip_ms: Option<u64>,
+    /// The nodes that it knows to have the latest changes. It votes only for a partition with one of
+    /// them. Of those outside the reporting node's partition, at most four are listed.
+    pub current: Vec<u32>,
+    /// How long ago the reporting daemon has seen it lose that record, in milliseconds.
+    pub record_lost_ms: Option<u64>,
+}
+
+impl Arbiter {
+    /// Whether it has lost its record within the last hour. Nodes with quorum restore that at once,
+    /// but its disk may lose it again when none has.
+    pub fn has_just_lost_record(&self) -> bool {
+        self.record_lost_ms.is_some_and(|ago| ago < 60 * 60 * 1_000)
+    }
 }
 
 /// What an arbiter says to a node.
@@ -358,6 +371,16 @@ pub enum ArbiterStatus {
     Silent,
     /// The node cannot ask it: it has not got the arbiter's secret from a member, or cannot store it.
     NoSecret,
+    /// It votes for this node's partition, but only because of other nodes. This one has not caught up
+    /// with them, and could not take over yet.
+    Behind,
+    /// It refuses its vote, because only nodes outside this partition have the latest changes.
+    Outdated,
+    /// It does not know which nodes have the latest changes, so it votes for none. Nodes that have
+    /// quorum tell it.
+    NoRecord,
+    /// It cannot write its record, so it cannot let half of the nodes take over.
+    CannotStore,
     /// The node has only just begun to ask it, or a later version reports something else.
     #[default]
     #[serde(other)]
@@ -371,8 +394,19 @@ impl ArbiterStatus {
             Self::Silent => Some(ArbiterLoss::Silent),
             Self::Duplicate => Some(ArbiterLoss::Duplicate),
             Self::NoSecret => Some(ArbiterLoss::NoSecret),
+            Self::Outdated => Some(ArbiterLoss::Outdated),
+            Self::NoRecord => Some(ArbiterLoss::NoRecord),
+            Self::CannotStore => Some(ArbiterLoss::CannotStore),
             _ => None,
         }
+    }
+
+    /// Whether one arbiter answers the node, whatever it says.
+    pub const fn answers(self) -> bool {
+        !matches!(
+            self,
+            Self::Silent | Self::Duplicate | Self::NoSecret | Self::Unknown
+        )
     }
 }
 

@@ -9,11 +9,14 @@ mod invitation;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, net::SocketAddr};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, SocketAddr},
+};
 
 use protocol::{
-    Instant,
-    arbiter::{ArbiterKeyId, Claim, Grants, Ruling, Side},
+    Instant, Member,
+    arbiter::{Answer, ArbiterKeyId, Claim, Grants, Ruling, Side},
 };
 use throttle::Throttle;
 use tracing::{info, warn};
@@ -26,6 +29,26 @@ pub use self::invitation::{Invitation, InvitationError};
 pub struct Arbiter {
     clusters: BTreeMap<ArbiterKeyId, Cluster>,
     strangers: Throttle<Instant>,
+    /// A write has become due since the last [`Self::take_new_write`].
+    has_new_write: bool,
+}
+
+/// Where a claim came from, and so where its answer goes.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct ReturnPath {
+    /// The sender.
+    pub peer: SocketAddr,
+    /// The address to which it was sent.
+    pub local: Option<IpAddr>,
+}
+
+/// A record that the caller must store, before it calls [`Arbiter::end_write`].
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct RecordWrite {
+    /// The cluster.
+    pub key: ArbiterKeyId,
+    /// Its current nodes.
+    pub current: Side,
 }
 
 #[derive(Debug)]
@@ -35,21 +58,32 @@ struct Cluster {
     /// The side that the log has named last.
     logged: Side,
     log: Throttle<Instant>,
+    /// The claimants that get a second answer when the record is stored.
+    waiting: BTreeMap<Member, ReturnPath>,
 }
 
 impl Arbiter {
     /// Serves exactly these clusters from now on. Those that it serves already keep their grants. A
     /// new one gets its first vote after [`LEASE`](protocol::arbiter::LEASE). `instance` must be a
-    /// new random number in each call.
-    pub fn serve(&mut self, now: Instant, instance: u64, invitations: &[Invitation]) {
+    /// new random number in each call. `records` has the stored current nodes of the new ones.
+    pub fn serve(
+        &mut self,
+        now: Instant,
+        instance: u64,
+        invitations: &[Invitation],
+        mut records: BTreeMap<ArbiterKeyId, Side>,
+    ) {
         let mut former = std::mem::take(&mut self.clusters);
         for invitation in invitations {
             let key = invitation.key.id();
             let start = || {
-                info!(cluster = invitation.cluster(), %key, "serving a cluster");
+                let current = records.remove(&key).unwrap_or_default();
+                info!(cluster = invitation.cluster(), %key, current = ?ids(&current), "serving a cluster");
+                self.has_new_write = true;
                 Cluster {
                     invitation: invitation.clone(),
-                    grants: Grants::new(instance, now),
+                    grants: Grants::new(instance, now, current),
+                    waiting: BTreeMap::new(),
                     logged: Side::new(),
                     log: Throttle::default(),
                 }
@@ -63,20 +97,67 @@ impl Arbiter {
         }
     }
 
+    /// Whether a write has become due that the last [`begin_write`](Self::begin_write) did not know of.
+    pub fn take_new_write(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_write)
+    }
+
+    /// The next write that is due. A changed record comes before a check of the disk.
+    ///
+    /// # Errors
+    /// None is due before this time.
+    pub fn begin_write(&mut self, now: Instant) -> Result<RecordWrite, Instant> {
+        let writes = self.clusters.iter_mut().filter_map(|(key, cluster)| {
+            let due = cluster.grants.record().write_due()?;
+            Some((due, *key, &mut cluster.grants))
+        });
+        let next = writes.min_by_key(|(due, _, grants)| {
+            let is_urgent = *due <= now && !grants.record().is_stored();
+            (!is_urgent, *due)
+        });
+        match next {
+            Some((due, key, grants)) if due <= now => Ok(RecordWrite {
+                key,
+                current: grants.begin_write(),
+            }),
+            Some((due, ..)) => Err(due),
+            None => Err(Instant::NEVER),
+        }
+    }
+
+    /// The write for this cluster has ended. Returns the answers that have waited for it.
+    pub fn end_write(
+        &mut self,
+        now: Instant,
+        key: ArbiterKeyId,
+        has_succeeded: bool,
+    ) -> Vec<(ReturnPath, Vec<u8>)> {
+        let Some(cluster) = self.clusters.get_mut(&key) else {
+            return Vec::new();
+        };
+        let answers = cluster.grants.end_write(now, has_succeeded);
+        let address = |answer: Answer| {
+            let path = cluster.waiting.remove(&answer.to)?;
+            Some((path, answer.seal(&cluster.invitation.key)))
+        };
+        answers.into_iter().filter_map(address).collect()
+    }
+
     /// The answer to a datagram, which is never longer than that. Only an authentic claim gets one,
-    /// and it affects only its own cluster. `from` is for the log.
+    /// and it affects only its own cluster. It never waits for the disk.
     pub fn handle_datagram(
         &mut self,
         now: Instant,
-        from: SocketAddr,
+        path: ReturnPath,
         datagram: &[u8],
     ) -> Option<Vec<u8>> {
-        if let Some((key, version)) = ArbiterKeyId::of_later(datagram) {
+        let from = SocketAddr::new(path.peer.ip().to_canonical(), path.peer.port());
+        if let Some((key, version)) = ArbiterKeyId::of_other(datagram) {
             let cluster = self.clusters.get(&key)?.invitation.cluster();
             let suppressed = self.strangers.admit(now, ())?;
             warn!(
                 %from, cluster, version, suppressed,
-                "ignoring a later protocol version: a node runs a later release than this arbiter"
+                "ignoring another protocol version: upgrade the node or this arbiter, whichever is older"
             );
             return None;
         }
@@ -91,15 +172,26 @@ impl Arbiter {
             return None;
         };
         let claim = Claim::open(&cluster.invitation.key, datagram)?;
-        let answer = cluster.grants.decide(now, &claim)?;
+        let grants = &mut cluster.grants;
+        let answer = grants.decide(now, &claim)?;
+        self.has_new_write |= grants.record().write_due().is_some_and(|due| due <= now);
+        cluster.waiting.insert(claim.from, path);
+        cluster
+            .waiting
+            .retain(|member, _| grants.owes_answer(*member));
         if answer.ruling == Ruling::Granted
             && claim.side != cluster.logged
             && cluster.log.admit(now, ()).is_some()
         {
-            let nodes: Vec<u32> = claim.side.iter().map(|node| node.get()).collect();
+            let nodes = ids(&claim.side);
             info!(cluster = cluster.invitation.cluster(), ?nodes, %from, "voting for these nodes");
             cluster.logged = claim.side;
         }
         Some(answer.seal(&cluster.invitation.key))
     }
+}
+
+/// For the log.
+pub fn ids(nodes: &Side) -> Vec<u32> {
+    nodes.iter().map(|node| node.get()).collect()
 }

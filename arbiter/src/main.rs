@@ -2,6 +2,7 @@
 
 #![forbid(unsafe_code)]
 
+mod record_file;
 mod service;
 mod store;
 
@@ -26,7 +27,7 @@ struct Options {
     #[command(subcommand)]
     command: Command,
 
-    /// The directory for the invitations.
+    /// The directory for the invitations and the records. It must be writable and persistent.
     ///
     /// For the default directory, the commands need root.
     #[arg(
@@ -50,7 +51,7 @@ enum Command {
     Join,
     /// List the clusters that were joined, with the ids of their keys.
     List,
-    /// Stop serving a cluster, and delete its key.
+    /// Stop serving a cluster, and delete its key and its record.
     Leave {
         /// The name of the cluster, or the id of its key.
         name: String,
@@ -114,7 +115,13 @@ fn run(command: Command, store: Store) -> Result<String, String> {
             Ok(text)
         }
         Command::List => {
-            let stored = store.read().map_err(failed)?;
+            let mut stored = store.read().map_err(failed)?;
+            for key in stored.invitations.iter().map(|it| it.key.id()) {
+                if let Err(fault) = store.read_record(key) {
+                    let path = store.record_path(key);
+                    stored.errors.push(format!("{}: {fault}", path.display()));
+                }
+            }
             let errors = stored
                 .errors
                 .iter()

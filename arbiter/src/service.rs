@@ -1,53 +1,95 @@
-//! `corosync-arbiter serve`: one thread answers claims, and another watches the state directory, so
-//! that a slow disk delays no answer.
+//! `corosync-arbiter serve`: one thread answers claims, one watches the state directory, and one writes
+//! the records. So a slow disk delays no answer.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     convert::Infallible,
     env,
     io::{self, IoSliceMut},
     net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
-    sync::{Arc, Mutex},
+    sync::{Arc, Condvar, Mutex, MutexGuard},
     thread,
     time::{self, Duration},
 };
 
-use arbiter::{Arbiter, Invitation};
-use protocol::{Instant, arbiter::PORT};
+use arbiter::{Arbiter, Invitation, RecordWrite, ReturnPath};
+use protocol::{
+    Instant,
+    arbiter::{ArbiterKeyId, PORT, Side},
+};
 use quinn_udp::{RecvMeta, Transmit, UdpSocketState};
 use rustix::event::{PollFd, PollFlags, poll};
 use socket2::{Domain, Socket, Type};
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 use zeroize::Zeroizing;
 
-use crate::store::Store;
+use crate::{
+    record_file::RecordError,
+    store::{RecordFault, Store, Stored},
+};
 
-/// Further invitations, separated by white space, for containers without a volume.
+/// Further invitations, separated by white space, for containers.
 const VARIABLE: &str = "COROSYNC_ARBITER_INVITATIONS";
 
 /// How soon `join` and `leave` take effect.
 const SCAN_PERIOD: Duration = Duration::from_secs(1);
 
-/// The arbiter with its clock. The clock is read under the lock, so that the arbiter never sees it
-/// go backwards.
+/// The arbiter with its clock and its socket. The clock is read under the lock, so that the arbiter
+/// never sees it go backwards.
 struct Service {
     arbiter: Mutex<Arbiter>,
+    write_due: Condvar,
     origin: time::Instant,
+    socket: UdpSocket,
+    socket_state: UdpSocketState,
 }
 
+const NOT_POISONED: &str = "no thread panics with this lock";
+
 impl Service {
-    fn with<T>(&self, act: impl FnOnce(&mut Arbiter, Instant) -> T) -> T {
-        let mut arbiter = self
-            .arbiter
-            .lock()
-            .expect("no thread panics with this lock");
-        act(&mut arbiter, Instant::from_nanos(0) + self.origin.elapsed())
+    fn lock(&self) -> MutexGuard<'_, Arbiter> {
+        self.arbiter.lock().expect(NOT_POISONED)
     }
 
-    fn serve(&self, invitations: &[Invitation]) -> Result<(), String> {
-        let instance =
-            getrandom::u64().map_err(|error| format!("cannot get a random number: {error}"))?;
-        self.with(|arbiter, now| arbiter.serve(now, instance, invitations));
-        Ok(())
+    fn now(&self) -> Instant {
+        Instant::from_nanos(0) + self.origin.elapsed()
+    }
+
+    fn with<T>(&self, act: impl FnOnce(&mut Arbiter, Instant) -> T) -> T {
+        let mut arbiter = self.lock();
+        let result = act(&mut arbiter, self.now());
+        if arbiter.take_new_write() {
+            self.write_due.notify_one();
+        }
+        result
+    }
+
+    fn next_write(&self) -> RecordWrite {
+        let mut arbiter = self.lock();
+        loop {
+            let now = self.now();
+            let wait = match arbiter.begin_write(now) {
+                Ok(write) => return write,
+                Err(due) => due.since(now),
+            };
+            arbiter = self
+                .write_due
+                .wait_timeout(arbiter, wait)
+                .expect(NOT_POISONED)
+                .0;
+        }
+    }
+
+    fn send(&self, path: ReturnPath, contents: &[u8]) {
+        let answer = Transmit {
+            destination: path.peer,
+            ecn: None,
+            contents,
+            segment_size: None,
+            src_ip: path.local,
+        };
+        // The node asks again.
+        let _ = self.socket_state.try_send((&self.socket).into(), &answer);
     }
 }
 
@@ -74,16 +116,23 @@ pub(crate) fn run(store: Store, listen: Option<SocketAddr>) -> Result<Infallible
     let socket = socket.map_err(|error| format!("cannot listen on {port}: {error}"))?;
     info!(version = env!("CARGO_PKG_VERSION"), "listening on {port}");
 
+    serve(store, given, socket).map_err(|error| format!("cannot serve {port}: {error}"))
+}
+
+fn serve(store: Store, given: Vec<Invitation>, socket: UdpSocket) -> io::Result<Infallible> {
     let service = Arc::new(Service {
         arbiter: Mutex::default(),
+        write_due: Condvar::new(),
         origin: time::Instant::now(),
+        socket_state: UdpSocketState::new((&socket).into())?,
+        socket,
     });
-    service.serve(&given)?;
+    let disk = store.clone();
+    let writer = Arc::clone(&service);
+    thread::Builder::new().spawn(move || write_records(&disk, &writer))?;
     let watched = Arc::clone(&service);
-    thread::Builder::new()
-        .spawn(move || watch(&store, &given, &watched))
-        .and_then(|_| answer(&socket, &service))
-        .map_err(|error| format!("cannot serve {port}: {error}"))
+    thread::Builder::new().spawn(move || watch(&store, &given, &watched))?;
+    answer(&service)
 }
 
 fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
@@ -96,38 +145,111 @@ fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
 }
 
 fn watch(store: &Store, given: &[Invitation], service: &Service) {
-    let mut served = given.to_vec();
+    let mut served: Vec<Invitation> = Vec::new();
     let mut logged = Vec::new();
     loop {
-        let errors = match store.read() {
-            Ok(mut stored) => {
-                stored.invitations.extend_from_slice(given);
-                // A failing disk must not cost a cluster its vote.
-                if !stored.errors.is_empty() {
-                    served.retain(|old| !stored.invitations.contains(old));
-                    stored.invitations.append(&mut served);
-                }
-                served = stored.invitations;
-                stored.errors.extend(service.serve(&served).err());
-                stored.errors
-            }
-            Err(error) => vec![format!("{}: {error}", store.0.display())],
-        };
-        for error in errors.iter().filter(|error| !logged.contains(*error)) {
-            warn!(%error, "cannot read all invitations: no cluster is dropped until that is fixed");
+        let mut stored = store.read().unwrap_or_else(|error| Stored {
+            invitations: Vec::new(),
+            errors: vec![format!("{}: {error}", store.0.display())],
+        });
+        stored.invitations.extend_from_slice(given);
+        // A failing disk must not cost a cluster its vote.
+        if !stored.errors.is_empty() {
+            let unread = served
+                .iter()
+                .filter(|old| !stored.invitations.contains(old));
+            stored
+                .invitations
+                .extend(unread.cloned().collect::<Vec<_>>());
         }
-        logged = errors;
+        match getrandom::u64() {
+            Ok(instance) => {
+                let records = read_new_records(store, &served, &mut stored);
+                served = stored.invitations;
+                service.with(|arbiter, now| arbiter.serve(now, instance, &served, records));
+            }
+            Err(error) => stored
+                .errors
+                .push(format!("cannot get a random number: {error}")),
+        }
+        for error in stored
+            .errors
+            .iter()
+            .filter(|error| !logged.contains(*error))
+        {
+            warn!(%error, "cannot read all clusters: none is dropped until that is fixed");
+        }
+        logged = stored.errors;
         thread::sleep(SCAN_PERIOD);
     }
 }
 
-fn answer(socket: &UdpSocket, service: &Service) -> io::Result<Infallible> {
-    let state = UdpSocketState::new(socket.into())?;
+/// The records of the clusters that are not `served` yet. One that a later release has written must
+/// not be overwritten, so its cluster is left out.
+fn read_new_records(
+    store: &Store,
+    served: &[Invitation],
+    stored: &mut Stored,
+) -> BTreeMap<ArbiterKeyId, Side> {
+    let known: BTreeSet<_> = served.iter().map(|it| it.key.id()).collect();
+    let mut records = BTreeMap::new();
+    stored.invitations.retain(|invitation| {
+        let key = invitation.key.id();
+        if known.contains(&key) {
+            return true;
+        }
+        let path = store.record_path(key);
+        match store.read_record(key) {
+            Ok(current) => records.extend([(key, current)]),
+            Err(RecordFault::Content(later @ RecordError::Later(_))) => {
+                stored.errors.push(format!("{}: {later}", path.display()));
+                return false;
+            }
+            Err(error) => error!(
+                cluster = invitation.cluster(), file = %path.display(), %error,
+                "the record is lost: no half of the cluster gets the vote until nodes with quorum \
+                 have restored it"
+            ),
+        }
+        true
+    });
+    records
+}
+
+fn write_records(store: &Store, service: &Service) {
+    // The last result for each cluster, so that the log has only the changes.
+    let mut logged = BTreeMap::new();
+    loop {
+        let RecordWrite { key, current } = service.next_write();
+        let result = store.write_record(key, &current);
+        let has_succeeded = result.is_ok();
+        for (path, answer) in
+            service.with(|arbiter, now| arbiter.end_write(now, key, has_succeeded))
+        {
+            service.send(path, &answer);
+        }
+        let result = result.map(|()| current).map_err(|error| error.to_string());
+        if logged.insert(key, result.clone()).as_ref() == Some(&result) {
+            continue;
+        }
+        match result {
+            Ok(current) => info!(%key, nodes = ?arbiter::ids(&current), "these nodes are current"),
+            Err(error) => error!(
+                file = %store.record_path(key).display(), %error,
+                "cannot store the record: no half of the cluster can take over"
+            ),
+        }
+    }
+}
+
+fn answer(service: &Service) -> io::Result<Infallible> {
+    let socket = &service.socket;
     // The kernel may merge the datagrams of one sender.
     let mut buffer = vec![0; 1 << 16];
     let mut received = [RecvMeta::default()];
     loop {
-        if state
+        if service
+            .socket_state
             .recv(
                 socket.into(),
                 &mut [IoSliceMut::new(&mut buffer)],
@@ -141,26 +263,18 @@ fn answer(socket: &UdpSocket, service: &Service) -> io::Result<Infallible> {
             }
         }
         let RecvMeta {
-            addr: destination,
+            addr: peer,
             len,
             stride,
-            dst_ip: src_ip,
+            dst_ip: local,
             ..
         } = received[0];
-        let from = SocketAddr::new(destination.ip().to_canonical(), destination.port());
+        let path = ReturnPath { peer, local };
         for datagram in buffer[..len].chunks(stride.max(1)) {
-            if let Some(contents) =
-                &service.with(|arbiter, now| arbiter.handle_datagram(now, from, datagram))
+            if let Some(answer) =
+                service.with(|arbiter, now| arbiter.handle_datagram(now, path, datagram))
             {
-                let answer = Transmit {
-                    destination,
-                    ecn: None,
-                    contents,
-                    segment_size: None,
-                    src_ip,
-                };
-                // The node asks again.
-                let _ = state.try_send(socket.into(), &answer);
+                service.send(path, &answer);
             }
         }
     }

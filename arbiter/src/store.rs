@@ -1,4 +1,5 @@
-//! The state directory: one file `KEY-ID.invitation` for each cluster. Grants are never stored.
+//! The state directory: the files `KEY-ID.invitation` and `KEY-ID.record` for each cluster. Grants
+//! are never stored.
 
 use std::{
     fs::{self, DirBuilder, File},
@@ -10,7 +11,10 @@ use std::{
 };
 
 use arbiter::Invitation;
+use protocol::arbiter::{ArbiterKeyId, Side};
 use zeroize::Zeroizing;
+
+use crate::record_file::{self, RecordError};
 
 /// The directory. It need not exist.
 #[derive(Clone, Debug)]
@@ -21,6 +25,15 @@ pub(crate) struct Store(pub(crate) PathBuf);
 pub(crate) struct Stored {
     pub(crate) invitations: Vec<Invitation>,
     pub(crate) errors: Vec<String>,
+}
+
+/// Why a cluster's record cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RecordFault {
+    #[error(transparent)]
+    Unreadable(#[from] io::Error),
+    #[error(transparent)]
+    Content(#[from] RecordError),
 }
 
 const EXTENSION: &str = "invitation";
@@ -55,6 +68,10 @@ impl Store {
     pub(crate) fn add(&self, invitation: &Invitation) -> io::Result<()> {
         let directory = self.open()?;
         let path = self.path(invitation);
+        // A record from an earlier membership may name nodes that have missed changes since.
+        if !path.exists() {
+            self.remove_record(invitation.key.id())?;
+        }
         let draft = path.with_extension("new");
         let _ = fs::remove_file(&draft);
         // The directory belongs to the service, so root must not follow a link in it.
@@ -75,7 +92,47 @@ impl Store {
 
     pub(crate) fn remove(&self, invitation: &Invitation) -> io::Result<()> {
         fs::remove_file(self.path(invitation))?;
+        self.remove_record(invitation.key.id())?;
         self.open()?.sync_all()
+    }
+
+    /// The current nodes of a cluster. There are none without a file.
+    pub(crate) fn read_record(&self, key: ArbiterKeyId) -> Result<Side, RecordFault> {
+        let file = match File::open(self.record_path(key)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Side::new()),
+            file => file?,
+        };
+        let mut bytes = Vec::new();
+        file.take(record_file::BYTES_MAX).read_to_end(&mut bytes)?;
+        Ok(record_file::decode(key, &bytes)?)
+    }
+
+    /// Stores them durably.
+    pub(crate) fn write_record(&self, key: ArbiterKeyId, current: &Side) -> io::Result<()> {
+        let mut file = File::options()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .mode(0o600)
+            .open(self.record_path(key))?;
+        let is_new = file.metadata()?.len() == 0;
+        file.write_all(record_file::encode(key, current).as_bytes())?;
+        file.sync_data()?;
+        if is_new {
+            File::open(&self.0)?.sync_all()?;
+        }
+        Ok(())
+    }
+
+    fn remove_record(&self, key: ArbiterKeyId) -> io::Result<()> {
+        match fs::remove_file(self.record_path(key)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            result => result,
+        }
+    }
+
+    pub(crate) fn record_path(&self, key: ArbiterKeyId) -> PathBuf {
+        self.0.join(format!("{key}.record"))
     }
 
     /// Keeps other processes from serving these keys while the result lives: two arbiters with one
@@ -155,6 +212,33 @@ mod tests {
         );
         store.remove(&invitation).expect("removed");
         assert!(store.read().expect("readable").invitations.is_empty());
+    }
+
+    #[test]
+    fn a_record_lasts_as_long_as_its_invitation_and_damage_is_an_error() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let store = Store(directory.path().to_owned());
+        let invitation = Invitation::new("shop", ArbiterKey::new(Zeroizing::new([1; 32])));
+        let key = invitation.key.id();
+        let current: Side = protocol::NodeId::new(2).into_iter().collect();
+        store.add(&invitation).expect("stored");
+        assert_eq!(store.read_record(key).expect("no file"), Side::new());
+        store.write_record(key, &current).expect("stored");
+        store.add(&invitation).expect("joined again");
+        assert_eq!(store.read_record(key).expect("intact"), current);
+
+        fs::write(store.record_path(key), "").expect("written");
+        assert!(matches!(
+            store.read_record(key),
+            Err(RecordFault::Content(RecordError::Damaged))
+        ));
+
+        // The service has written once more before it has noticed the `leave`.
+        store.remove(&invitation).expect("removed");
+        assert!(!store.record_path(key).exists());
+        store.write_record(key, &current).expect("stored");
+        store.add(&invitation).expect("stored");
+        assert_eq!(store.read_record(key).expect("no file"), Side::new());
     }
 
     #[test]

@@ -1,6 +1,6 @@
 use protocol::{
     BootId, Member, NodeId,
-    arbiter::{Answer, ArbiterKey, Cookie},
+    arbiter::{Answer, ArbiterKey, Cookie, RecordRequest},
 };
 use zeroize::Zeroizing;
 
@@ -14,8 +14,26 @@ fn at(seconds: u64) -> Instant {
     Instant::from_nanos(seconds * 1_000_000_000)
 }
 
-/// A node fetches a cookie, and claims the vote for itself alone.
-fn claim(arbiter: &mut Arbiter, seconds: u64, cluster: &Invitation, node: u32) -> Option<Ruling> {
+const PATH: ReturnPath = ReturnPath {
+    peer: SocketAddr::new(IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1)), 1),
+    local: None,
+};
+
+/// The new ones of these clusters have the current nodes 1 and 2.
+fn serve(arbiter: &mut Arbiter, seconds: u64, instance: u64, clusters: &[Invitation]) {
+    let both: Side = [1, 2].into_iter().filter_map(NodeId::new).collect();
+    let records = clusters.iter().map(|it| (it.key.id(), both.clone()));
+    arbiter.serve(at(seconds), instance, clusters, records.collect());
+}
+
+/// A node fetches a cookie, and claims the vote for itself alone. `narrows`: also the record.
+fn exchange(
+    arbiter: &mut Arbiter,
+    seconds: u64,
+    cluster: &Invitation,
+    node: u32,
+    narrows: bool,
+) -> Option<Answer> {
     let node = NodeId::new(node).expect("not 0");
     let mut ask = |cookie| {
         let from = Member {
@@ -28,27 +46,66 @@ fn claim(arbiter: &mut Arbiter, seconds: u64, cluster: &Invitation, node: u32) -
             cookie,
             side: [node].into(),
             is_renewal: false,
+            request: RecordRequest {
+                caught_up: None,
+                workers: narrows.then_some(node).into_iter().collect(),
+            },
         };
-        let answer = arbiter.handle_datagram(
-            at(seconds),
-            ([192, 0, 2, 1], 1).into(),
-            &claim.seal(&cluster.key),
-        )?;
+        let answer = arbiter.handle_datagram(at(seconds), PATH, &claim.seal(&cluster.key))?;
         Answer::open(&cluster.key, &answer)
     };
     let cookie = ask(Cookie::default())?.cookie;
-    ask(cookie).map(|answer| answer.ruling)
+    ask(cookie)
+}
+
+fn claim(arbiter: &mut Arbiter, seconds: u64, cluster: &Invitation, node: u32) -> Option<Ruling> {
+    exchange(arbiter, seconds, cluster, node, false).map(|answer| answer.ruling)
+}
+
+#[test]
+fn a_changed_record_is_written_first_and_its_claimant_hears_of_that_at_once() {
+    let clusters = [1, 2, 3].map(|secret| invitation("shop", secret));
+    let mut arbiter = Arbiter::default();
+    serve(&mut arbiter, 0, 1, &clusters);
+    while let Ok(write) = arbiter.begin_write(at(0)) {
+        assert_eq!(arbiter.end_write(at(0), write.key, true), []);
+    }
+    assert_eq!(arbiter.begin_write(at(1)), Err(at(10)));
+
+    for cluster in &clusters {
+        let first = exchange(&mut arbiter, 11, cluster, 2, true).expect("it does not wait");
+        assert_eq!(
+            (first.ruling, first.record.is_narrowed),
+            (Ruling::Granted, false)
+        );
+        assert!(arbiter.take_new_write());
+        let write = arbiter.begin_write(at(11)).expect("all three are due");
+        assert_eq!(
+            (write.key, ids(&write.current)),
+            (cluster.key.id(), vec![2])
+        );
+        let [(path, datagram)] = &arbiter.end_write(at(11), write.key, true)[..] else {
+            panic!("not one answer");
+        };
+        let second = Answer::open(&cluster.key, datagram).expect("an answer");
+        assert!(*path == PATH && second.sent_at == first.sent_at && second.record.is_narrowed);
+    }
 }
 
 #[test]
 fn clusters_come_and_go_without_an_effect_on_the_others() {
     let (shop, namesake) = (invitation("shop", 1), invitation("shop", 2));
     let mut arbiter = Arbiter::default();
-    arbiter.serve(at(0), 1, std::slice::from_ref(&shop));
+    serve(&mut arbiter, 0, 1, std::slice::from_ref(&shop));
     assert_eq!(claim(&mut arbiter, 10, &shop, 1), Some(Ruling::Granted));
     assert_eq!(claim(&mut arbiter, 10, &namesake, 2), None);
 
-    arbiter.serve(at(11), 2, &[shop.clone(), namesake.clone(), shop.clone()]);
+    serve(
+        &mut arbiter,
+        11,
+        2,
+        &[shop.clone(), namesake.clone(), shop.clone()],
+    );
     assert_eq!(claim(&mut arbiter, 12, &shop, 2), Some(Ruling::Taken));
     assert_eq!(
         claim(&mut arbiter, 12, &namesake, 2),
@@ -57,9 +114,9 @@ fn clusters_come_and_go_without_an_effect_on_the_others() {
     assert_eq!(claim(&mut arbiter, 17, &shop, 1), Some(Ruling::Granted));
     assert_eq!(claim(&mut arbiter, 17, &namesake, 2), Some(Ruling::Granted));
 
-    arbiter.serve(at(18), 3, std::slice::from_ref(&namesake));
+    serve(&mut arbiter, 18, 3, std::slice::from_ref(&namesake));
     assert_eq!(claim(&mut arbiter, 18, &shop, 1), None);
-    arbiter.serve(at(19), 4, &[shop.clone(), namesake]);
+    serve(&mut arbiter, 19, 4, &[shop.clone(), namesake]);
     assert_eq!(
         claim(&mut arbiter, 19, &shop, 2),
         Some(Ruling::Starting),

@@ -101,7 +101,7 @@ fn lasting<'a>(timeline: &Timeline<'a>, span: &Span<'a>) -> Option<Symptom<'a>> 
         }
         NodeEvent::DeviceLost { cause } => during(device_cause(cause)).with(Detail::Device(cause)),
         NodeEvent::DiskFailed { .. } => during(Cause::StateDir),
-        NodeEvent::ArbiterLost { arbiter, cause } => {
+        NodeEvent::ArbiterLost { arbiter, cause, .. } => {
             let mut symptom = during(Cause::ArbiterLost);
             // An arbiter that was removed never answers again.
             let mut listed = state.flat_map(NodeState::arbiters);

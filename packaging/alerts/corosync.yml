@@ -35,6 +35,14 @@ groups:
           summary: "the arbiter {{ $labels.address }} does not answer {{ $labels.instance }}"
           action: "Run `systemctl status corosync-arbiter` on its machine, and check the network to it."
 
+      - alert: CorosyncArbiterRecord
+        expr: corosync_arbiter_record_fault == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "the arbiter {{ $labels.address }} cannot keep its record, so a failover may need force"
+          action: "Run `journalctl -u corosync-arbiter` on its machine. Its state directory must be writable and persistent."
+
       # No delay: on Proxmox VE, a hung pmxcfs can get all nodes reset within a minute.
       - alert: CorosyncClientHung
         expr: corosync_clients_hung > 0

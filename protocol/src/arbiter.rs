@@ -1,17 +1,23 @@
 //! The arbiter's protocol: a third machine lends its vote to one side of a cluster at a time.
 //!
-//! A node *claims* the vote for a *side*, a set of nodes. The arbiter keeps one rule:
+//! A node *claims* the vote for a *side*, a set of nodes. The arbiter keeps two rules:
 //!
 //! > Two grants that are valid at the same time have a node in common.
 //!
 //! A grant lasts [`LEASE`]. So the side of all nodes is in nobody's way, and of two halves only one
 //! gets the vote. With several arbiters a side needs most of them, and two majorities share an
-//! arbiter. [`Grants`] is the arbiter's half of the rule, and [`Claimant`] the node's half. The
-//! reasons are in `docs/decisions/0019-arbiter.md`.
+//! arbiter. [`Grants`] is the arbiter's half of this rule, and [`Claimant`] the node's half.
+//!
+//! > A half works only if it has a *current* node: one that has the history of all earlier halves.
+//!
+//! So halves cannot have quorum in turn. [`Record`] is the arbiter's half of this rule, and
+//! [`Standing`] the node's half. The reasons are in `docs/decisions/0019-arbiter.md`.
 
 mod claimant;
 mod grants;
+mod record;
 mod secret;
+mod standing;
 #[cfg(test)]
 mod tests;
 mod wire;
@@ -21,7 +27,9 @@ use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 pub use self::{
     claimant::{Claimant, Grant},
     grants::Grants,
+    record::{Epoch, Record, RecordRequest, RecordState},
     secret::ArbiterSecret,
+    standing::{Permission, RecordObstacle, Standing},
     wire::{Answer, ArbiterKey, ArbiterKeyId, Claim, Cookie, DATAGRAM_BYTES_MAX, Ruling},
 };
 use crate::NodeId;

@@ -238,6 +238,8 @@ mutants! {
     LeaseFromLastVisit,
     /// If the next ring is installed in the turn in which one ends, the lease counts from that turn.
     LeaseFromRingEnd,
+    /// A lease keeps its end although the members now assume a shorter length.
+    LongLeaseKept,
     /// In a sync, members that come from another ring renew the lease for the old view.
     StrangersBridgeLease,
     /// The wait for the lease of a lost node ignores the promises in the roll call.
@@ -293,6 +295,20 @@ mutants! {
     LeaseOutlastsGrant,
     /// The vote of one set of arbiters counts in a voter set that names another.
     AnyArbiterVotes,
+    /// An arbiter keeps the absent nodes in its record when a half begins to work.
+    AbsentNodesStayCurrent,
+    /// A half works before the arbiter has stored that.
+    HalfWorksBeforeStored,
+    /// An arbiter adds a node to its record although a half has begun since that node caught up.
+    OldCatchUpCounts,
+    /// A ring that is a half needs only the arbiters' grants.
+    RingNeedsNoRecord,
+    /// A group of pmxcfs that is a half needs only the arbiters' vote for its ring.
+    GroupNeedsNoRecord,
+    /// A node is current as soon as its pmxcfs has joined the group.
+    CurrentBeforeUpdate,
+    /// A node is current before it has stored the last reservation of fencing tokens.
+    CurrentBeforeTokens,
 
     // Config sync.
     /// A file that no quorate ring has agreed on is handed to other nodes.

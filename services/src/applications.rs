@@ -40,7 +40,7 @@ use crate::{
         view::QuorumView,
     },
     quorum::Quorum,
-    votequorum::{VoteExchange, Votequorum},
+    votequorum::{Replica, VoteExchange, Votequorum},
 };
 
 /// The groups whose names begin like this need the right to manage, because their members change
@@ -214,6 +214,11 @@ impl Applications {
         state.dlm = dlm::use_of(cpg).into();
         state.pmxcfs_waits_for = self.pmxcfs.awaited().to_vec();
         state.fencing = self.fencing.mode();
+    }
+
+    /// The copy of an application's data on this node. Without one, the node lacks nothing.
+    pub(crate) fn replica(&self) -> Replica<'_> {
+        self.pmxcfs.replica()
     }
 
     /// When the rules need a [`Step::Watch`].

@@ -110,11 +110,11 @@ pub(crate) struct QuorumFacts {
 /// What the votes say about the ring. Counting them is too slow for each input.
 #[derive(Clone, Copy, Debug, Default)]
 struct RingVotes {
-    /// Each partition with quorum has one of the members, so they know the latest reservation.
+    /// If the members have quorum, one of them knows the latest reservation.
     is_blocking: bool,
     /// An active voter set has `two_node`, so both nodes can have quorum apart.
     two_node: bool,
-    /// An active voter set has a quorum device, so separate halves can have quorum in turn.
+    /// An active voter set has a quorum device, so separate halves may have quorum in turn.
     has_device: bool,
 }
 
@@ -471,7 +471,9 @@ impl Sessions {
             return;
         };
         self.votes = RingVotes {
-            is_blocking: tally.is_blocking(),
+            // Arbiters give quorum only to a half with a node that has stored the last reservation.
+            is_blocking: tally.is_blocking()
+                || tally.sets().iter().all(|set| set.rules().arbiters != 0),
             two_node: tally.sets().iter().any(|set| set.rules().two_node),
             has_device: tally.sets().iter().any(|set| set.rules().device_votes > 0),
         };

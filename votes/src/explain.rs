@@ -180,7 +180,8 @@ pub fn with_remedy(state: &VoteState, obstacle: &Obstacle) -> String {
     format!("{text}; {}", how_to_force(state))
 }
 
-fn absent_voters(tally: &Tally<'_>) -> BTreeSet<u32> {
+/// The voters that are missing in an active voter set.
+pub fn absent_voters(tally: &Tally<'_>) -> BTreeSet<u32> {
     let sets = tally.sets().iter();
     sets.flat_map(|set| tally.attendance(set).awaited())
         .collect()

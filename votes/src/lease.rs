@@ -338,12 +338,16 @@ impl QuorumLease {
     /// Renews the lease while the ring is operational, as far as this node knows. `proof` is the
     /// last time at which the other members were certainly in it, or `None` in a ring of one.
     fn renew(&mut self, now: Instant, proof: Option<Instant>) -> Option<LeaseEvent> {
-        // A lease from an earlier ring may be longer, for example because that ring had a poor
-        // link. If this node were lost now, the members would wait only for the present length.
+        // A lease from an earlier ring may be longer, because a reload has shortened the timeouts
+        // since. If this node were lost now, the members would wait only for the present length.
         if let Lease::Token { until } = &mut self.lease
             && let Some(proof) = proof
         {
-            *until = (*until).min(proof + self.length);
+            let mut end = proof + self.length;
+            if mutant!(LongLeaseKept) {
+                end = *until;
+            }
+            *until = end.min(*until);
         }
         let (RingSupport::Prolongs(renewer) | RingSupport::Grants(renewer)) = self.ring else {
             return self.handle_timeout(now);

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::{ArbiterStatus, Members, NodeState};
+use api::{Arbiter, ArbiterStatus, Members, NodeState};
 
 use super::exposition::Metrics;
 use crate::observe::EventCounts;
@@ -113,14 +113,35 @@ fn quorum(state: &NodeState, out: &mut Metrics) {
     out.gauge("quorum_device_votes")
         .help("Whether the quorum device votes for this node.")
         .value(device.casts_vote);
-    let up = out.gauge("arbiter_up");
-    up.help("Whether an arbiter answers this node.");
-    for arbiter in &device.arbiters {
-        let is_up = arbiter.status != ArbiterStatus::Unknown && arbiter.status.loss().is_none();
-        if let Some(address) = arbiter.addresses.first() {
-            up.value(is_up).label("address", address);
+    let mut of_arbiters = |name, help, value: &dyn Fn(&Arbiter) -> bool| {
+        let gauge = out.gauge(name);
+        gauge.help(help);
+        for arbiter in &device.arbiters {
+            if let Some(address) = arbiter.addresses.first() {
+                gauge.value(value(arbiter)).label("address", address);
+            }
         }
-    }
+    };
+    of_arbiters(
+        "arbiter_up",
+        "Whether an arbiter answers this node.",
+        &|it| it.status.answers(),
+    );
+    of_arbiters(
+        "arbiter_record_fault",
+        "Whether an arbiter cannot store its record, has none, or has lost it within the last hour.",
+        &|it| {
+            matches!(
+                it.status,
+                ArbiterStatus::CannotStore | ArbiterStatus::NoRecord
+            ) || it.has_just_lost_record()
+        },
+    );
+    of_arbiters(
+        "arbiter_node_current",
+        "Whether an arbiter knows this node to have the latest changes, so that it could take over.",
+        &|it| it.current.contains(&state.node),
+    );
 }
 
 /// What the diagnosis makes of this node's own facts. The alert rules judge nothing themselves.

@@ -148,6 +148,7 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
         NodeEvent::ArbiterLost {
             arbiter: address,
             cause: api::ArbiterLoss::Silent,
+            current: Vec::new(),
         },
         NodeEvent::ArbiterAnswers { arbiter: address },
         // A client chooses its name, and must not be able to choose the id.

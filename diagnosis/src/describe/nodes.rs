@@ -1,6 +1,6 @@
 //! The texts and the advice for faults of single nodes.
 
-use api::{ArbiterLoss, DeviceLoss, NetworkFaultKind, NodeState, Remedy, StopCause};
+use api::{ArbiterLoss, DeviceLoss, NetworkFaultKind, NodeEvent, NodeState, Remedy, StopCause};
 
 use crate::{
     cause::Cause,
@@ -27,7 +27,7 @@ pub(super) fn describe(timeline: &Timeline<'_>, group: &Group<'_>, problem: &mut
         (_, Detail::Device(loss)) => device(&who, group, loss, problem),
         (_, Detail::Arbiter(address, loss)) => {
             let address = address.map(|it| it.to_string()).unwrap_or_default();
-            arbiter(&who, group, &address, loss, problem);
+            arbiter(timeline, &who, group, &address, loss, problem);
         }
         (_, Detail::Stop(StopCause::Restarts)) => {
             problem.text = format!("corosync on {who} was restarted on request");
@@ -117,22 +117,81 @@ fn device(who: &str, group: &Group<'_>, loss: DeviceLoss, problem: &mut Problem)
     problem.propose((loss == DeviceLoss::Stopped).then_some(Remedy::StartQdevice));
 }
 
-fn arbiter(who: &str, group: &Group<'_>, address: &str, loss: ArbiterLoss, problem: &mut Problem) {
-    let check = if loss == ArbiterLoss::Duplicate {
-        let answer = group.tense("answer", "answered");
-        problem.text = format!("two machines {answer} {who} as the arbiter {address}");
-        "look for a copy of the arbiter's machine"
-    } else if loss == ArbiterLoss::NoSecret {
-        let is = group.tense("is", "was");
-        problem.text = format!("the secret of the arbiter {address} {is} missing on {who}");
-        "see `corosync -t` and `journalctl -u corosync`"
-    } else {
-        let does = group.tense("does", "did");
-        problem.text = format!("the arbiter {address} {does} not answer {who}");
-        "on its machine, check `systemctl status corosync-arbiter`, `corosync-arbiter list` and \
-         the firewall"
+fn arbiter(
+    timeline: &Timeline<'_>,
+    who: &str,
+    group: &Group<'_>,
+    address: &str,
+    loss: ArbiterLoss,
+    problem: &mut Problem,
+) {
+    let check = match loss {
+        ArbiterLoss::Duplicate => {
+            let answer = group.tense("answer", "answered");
+            problem.text = format!("two machines {answer} {who} as the arbiter {address}");
+            "look for a copy of the arbiter's machine"
+        }
+        ArbiterLoss::NoSecret => {
+            let is = group.tense("is", "was");
+            problem.text = format!("the secret of the arbiter {address} {is} missing on {who}");
+            "see `corosync -t` and `journalctl -u corosync`"
+        }
+        ArbiterLoss::Outdated => return outdated(timeline, who, group, address, problem),
+        ArbiterLoss::NoRecord => {
+            let has = group.tense("has", "had");
+            problem.text = format!(
+                "the arbiter {address} {has} no record of which nodes have the latest changes, \
+                 which a failover needs"
+            );
+            "nodes with quorum restore it, on Proxmox VE once pmxcfs runs; \
+             `journalctl -u corosync-arbiter` on its machine shows whether it was damaged"
+        }
+        ArbiterLoss::CannotStore => {
+            let can = group.tense("cannot", "could not");
+            problem.text =
+                format!("the arbiter {address} {can} store its record, which a failover needs");
+            "on its machine, check `journalctl -u corosync-arbiter`, and the disk of its state \
+             directory"
+        }
+        ArbiterLoss::Silent | ArbiterLoss::Unknown => {
+            let does = group.tense("does", "did");
+            problem.text = format!("the arbiter {address} {does} not answer {who}");
+            "on its machine, check `systemctl status corosync-arbiter`, `corosync-arbiter list` \
+             and the firewall"
+        }
     };
     problem.check(check);
+}
+
+fn outdated(
+    timeline: &Timeline<'_>,
+    who: &str,
+    group: &Group<'_>,
+    address: &str,
+    problem: &mut Problem,
+) {
+    let mut current = Nodes::new();
+    for symptom in &group.symptoms {
+        if let Some(NodeEvent::ArbiterLost { current: then, .. }) = symptom.event.map(|it| &it.what)
+        {
+            current.extend(then);
+        } else if let Some(state) = timeline.state(symptom.from) {
+            current.extend(state.arbiters().iter().flat_map(|it| &it.current));
+        }
+    }
+    let one_of = if current.len() > 1 { "one of " } else { "" };
+    let nodes = format!("{one_of}{}", timeline.names.list(&current));
+    let waits = group.tense("waits", "waited");
+    problem.text = format!(
+        "the arbiter {address} {waits} for {nodes}, which may have made changes without {who}"
+    );
+    if group.symptoms.iter().any(|symptom| symptom.end.is_open()) {
+        problem.check(format!(
+            "{}; {}",
+            Remedy::BringBackVoters { nodes },
+            Remedy::ForceQuorum
+        ));
+    }
 }
 
 fn exit(timeline: &Timeline<'_>, group: &Group<'_>, problem: &mut Problem) {

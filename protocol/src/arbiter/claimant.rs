@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Answer, Claim, Cookie, LEASE, Ruling, Side};
+use super::{Answer, Claim, Cookie, LEASE, RecordRequest, Ruling, Side};
 use crate::{Instant, Member, mutant};
 
 /// One incarnation's claims to one arbiter. The caller chooses the side, and when to send.
@@ -53,7 +53,7 @@ impl Claimant {
             self.change_side(side);
         }
         let cookie = self
-            .latest
+            .latest()
             .map_or_else(Cookie::default, |answer| answer.cookie);
         Claim {
             from: self.this,
@@ -61,6 +61,7 @@ impl Claimant {
             cookie,
             side: side.clone(),
             is_renewal: self.holds(now),
+            request: RecordRequest::default(),
         }
     }
 
@@ -83,20 +84,24 @@ impl Claimant {
     /// later claim than all before.
     pub fn handle_answer(&mut self, now: Instant, answer: &Answer) -> bool {
         let is_later = self
-            .latest
+            .latest()
             .is_none_or(|latest| latest.sent_at < answer.sent_at);
         // No claim has had a time after `sent_at`, and a grant that counts from it could last too
         // long.
         if answer.to != self.this || answer.sent_at > self.sent_at || !is_later {
             return false;
         }
-        self.latest = Some(*answer);
+        self.latest = Some(answer.clone());
         let mut is_granted = match answer.ruling {
             Ruling::Granted => true,
             // The old grant has excluded all rivals until now, so the arbiter cannot have forgotten
             // one.
             Ruling::Renewed => self.holds(now),
-            Ruling::Taken | Ruling::Starting | Ruling::Stale | Ruling::Released => false,
+            Ruling::Taken
+            | Ruling::Starting
+            | Ruling::Stale
+            | Ruling::Released
+            | Ruling::Outdated => false,
         };
         if mutant!(LateRenewalCounts) && answer.ruling == Ruling::Renewed {
             is_granted = true;

@@ -1,8 +1,8 @@
-//! The arbiter's half of the rule. It needs no disk and no time of day.
+//! The arbiter's half of the rule for grants. They need no disk and no time of day.
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::{Answer, Claim, Cookie, LEASE, Ruling, Side};
+use super::{Answer, Claim, Cookie, Epoch, LEASE, Record, Ruling, Side};
 use crate::{Instant, Member, mutant};
 
 /// What an arbiter has granted to the nodes of one cluster. There must be only one such value for
@@ -14,6 +14,7 @@ pub struct Grants {
     unsure_until: Instant,
     /// The latest grant of each claimant.
     granted: BTreeMap<Member, Entry>,
+    record: Record,
 }
 
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
@@ -21,6 +22,8 @@ struct Entry {
     sent_at: Instant,
     side: Side,
     until: Instant,
+    /// The ruling on a claim that has narrowed the record, until that is stored.
+    awaits_disk: Option<Ruling>,
 }
 
 /// For how long a cookie is accepted, and so for how long a recorded claim can be replayed.
@@ -31,8 +34,8 @@ const CLAIMANTS_MAX: usize = 256;
 
 impl Grants {
     /// An arbiter starts to serve a cluster. `instance` must be random, and `now` come from a
-    /// monotonic clock.
-    pub fn new(instance: u64, now: Instant) -> Self {
+    /// monotonic clock. `current`: the nodes in its stored record.
+    pub fn new(instance: u64, now: Instant, current: Side) -> Self {
         let mut unsure_until = now + LEASE;
         if mutant!(ArbiterForgets) {
             unsure_until = now;
@@ -41,7 +44,44 @@ impl Grants {
             instance,
             unsure_until,
             granted: BTreeMap::new(),
+            record: Record::new(current, Epoch(instance), now),
         }
+    }
+
+    /// The record of the current nodes.
+    pub fn record(&self) -> &Record {
+        &self.record
+    }
+
+    /// See [`Record::begin_write`].
+    pub fn begin_write(&mut self) -> Side {
+        self.record.begin_write()
+    }
+
+    /// The write has ended. Returns a second answer for each claim that has waited for it, so that a
+    /// failover need not wait for the next claim.
+    pub fn end_write(&mut self, now: Instant, has_succeeded: bool) -> Vec<Answer> {
+        self.record.end_write(now, has_succeeded);
+        if !self.record.is_stored() {
+            return Vec::new();
+        }
+        let cookie = self.cookie(now);
+        let answer = |(to, entry): (&Member, &mut Entry)| {
+            Some(Answer {
+                to: *to,
+                sent_at: entry.sent_at,
+                cookie,
+                ruling: entry.awaits_disk.take()?,
+                record: self.record.state(now, &entry.side, true),
+            })
+        };
+        self.granted.iter_mut().filter_map(answer).collect()
+    }
+
+    /// Whether this claimant is to get a second answer.
+    pub fn owes_answer(&self, claimant: Member) -> bool {
+        let entry = self.granted.get(&claimant);
+        entry.is_some_and(|entry| entry.awaits_disk.is_some())
     }
 
     /// Decides an authentic claim. `None`: a later claim of the same node has overtaken it, and it
@@ -59,6 +99,9 @@ impl Grants {
             return None;
         }
         let ruling = self.rule(now, claim);
+        // Only the side with the vote may outdate the other one.
+        let has_narrowed = matches!(ruling, Ruling::Granted | Ruling::Renewed)
+            && self.record.narrow(now, &claim.request.workers);
         // A node sends each claim on all its paths, and anyone can replay one. The claimant counts
         // from the time of its claim, so the first copy has given it all that it relies on.
         let known = self.granted.get(&claim.from);
@@ -69,19 +112,24 @@ impl Grants {
                 sent_at: claim.sent_at,
                 side: claim.side.clone(),
                 until: now + LEASE,
+                awaits_disk: (has_narrowed && !self.record.is_stored()).then_some(ruling),
             };
             self.granted.insert(claim.from, entry);
         }
-        let cookie = Cookie {
-            instance: self.instance,
-            issued_at: now,
-        };
         Some(Answer {
             to: claim.from,
             sent_at: claim.sent_at,
-            cookie,
+            cookie: self.cookie(now),
             ruling,
+            record: self.record.state(now, &claim.side, has_narrowed),
         })
+    }
+
+    fn cookie(&self, now: Instant) -> Cookie {
+        Cookie {
+            instance: self.instance,
+            issued_at: now,
+        }
     }
 
     /// The ruling on a claim; the caller records it. A node's first claim has no cookie, so it is
@@ -96,6 +144,9 @@ impl Grants {
             self.unsure_until = now + LEASE;
             return Ruling::Stale;
         }
+        if let Some(epoch) = claim.request.caught_up {
+            self.record.add(now, claim.from.node, epoch);
+        }
         // The claimant's own grant is replaced by this claim. An empty side is a release, which is
         // kept only so that a delayed older claim is recognised.
         let is_rival = |(holder, entry): (&Member, &Entry)| {
@@ -108,6 +159,8 @@ impl Grants {
             Ruling::Released
         } else if self.granted.iter().any(is_rival) {
             Ruling::Taken
+        } else if !self.record.admits(&claim.side) {
+            Ruling::Outdated
         } else if now >= self.unsure_until {
             Ruling::Granted
         } else if claim.is_renewal {

@@ -3,17 +3,19 @@
 //!
 //! | bytes   | field   | note                                                                     |
 //! |---------|---------|--------------------------------------------------------------------------|
-//! | 0       | version | 1                                                                        |
+//! | 0       | version | 2                                                                        |
 //! | 1..9    | key id  | [`ArbiterKeyId`]: selects the cluster                                    |
 //! | 9       | kind    | 1: claim; 2: claim that renews a grant; from 16: answer, see [`Ruling`]  |
 //! | 10..22  | sender  | node (4) and incarnation (8) of the claimant                             |
 //! | 22..30  | sent at | the claimant's clock in nanoseconds; an answer repeats it                |
 //! | 30..46  | cookie  | [`Cookie`]: instance (8) and time (8); a claim repeats the latest one    |
-//! | 46..    | side    | only in a claim: node ids (4 each)                                       |
+//! | 46..54  | epoch   | [`Epoch`]; in a claim, the one in which the node has caught up           |
+//! | 54      | flags   | in a claim, 1: it has an epoch; in an answer, 1: narrowed, 2: cannot store |
+//! | 55..    | nodes   | ids (4 each): a claim's side, four zeros and its workers; or the current nodes |
 //! | last 16 | tag     | HMAC-SHA256 of all bytes before it, truncated as in RFC 4868             |
 //!
-//! Integers are big-endian. An answer is never longer than a claim. All versions begin with the
-//! version and the key id.
+//! Integers are big-endian. The zeros make room, so that an answer is never longer than its claim.
+//! All versions begin with the version and the key id.
 
 use std::fmt;
 
@@ -23,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 use zeroize::Zeroizing;
 
-use super::Side;
+use super::{Epoch, Record, RecordRequest, RecordState, Side};
 use crate::{BootId, Instant, Member, NodeId, crypto::TAG_BYTES};
 
 /// A node asks for the arbiter's vote.
@@ -39,10 +41,12 @@ pub struct Claim {
     pub side: Side,
     /// The claimant has a valid grant for this side.
     pub is_renewal: bool,
+    /// What it asks of the record.
+    pub request: RecordRequest,
 }
 
 /// The arbiter's reply to a claim.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Answer {
     /// The claimant.
     pub to: Member,
@@ -52,6 +56,8 @@ pub struct Answer {
     pub cookie: Cookie,
     /// The decision.
     pub ruling: Ruling,
+    /// The record after the claim.
+    pub record: RecordState,
 }
 
 /// Proves that a claim is recent. Otherwise a recorded claim could hold the vote for a node that is
@@ -81,6 +87,8 @@ pub enum Ruling {
     Stale = 20,
     /// The claim was for no nodes. The claimant has no grant any more.
     Released = 21,
+    /// The side has no current node.
+    Outdated = 22,
 }
 
 /// The key that one cluster shares with one arbiter; see [`ArbiterSecret`](super::ArbiterSecret).
@@ -96,14 +104,19 @@ pub struct ArbiterKey {
 pub struct ArbiterKeyId(pub u64);
 
 /// The length of the longest claim, in bytes.
-pub const DATAGRAM_BYTES_MAX: usize = HEAD_BYTES + 4 * SIDE_MAX + TAG_BYTES;
+pub const DATAGRAM_BYTES_MAX: usize = HEAD_BYTES + 4 * NODES_MAX + TAG_BYTES;
 
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 const CLAIM: u8 = 1;
 const RENEWAL: u8 = 2;
-const HEAD_BYTES: usize = 46;
-/// Twice the largest cluster.
-const SIDE_MAX: usize = 256;
+const HAS_EPOCH: u8 = 1;
+const IS_NARROWED: u8 = 1;
+const CANNOT_STORE: u8 = 2;
+const HEAD_BYTES: usize = 55;
+/// Between the side and the workers.
+const GAP: [u32; Record::OTHERS_MAX] = [0; Record::OTHERS_MAX];
+/// The largest cluster as the side and as the workers.
+const NODES_MAX: usize = 2 * 128 + GAP.len();
 
 impl ArbiterKey {
     /// The key with these bytes.
@@ -138,7 +151,7 @@ impl ArbiterKey {
             .expect("any length")
     }
 
-    fn seal(&self, head: Head, side: &Side) -> Vec<u8> {
+    fn seal(&self, head: Head, nodes: impl Iterator<Item = u32>) -> Vec<u8> {
         let mut out = vec![VERSION];
         out.put_u64(self.id.0);
         out.put_u8(head.kind);
@@ -147,18 +160,20 @@ impl ArbiterKey {
         out.put_u64(head.sent_at.as_nanos());
         out.put_u64(head.cookie.instance);
         out.put_u64(head.cookie.issued_at.as_nanos());
-        side.iter().for_each(|node| out.put_u32(node.get()));
+        out.put_u64(head.epoch.0);
+        out.put_u8(head.flags);
+        nodes.for_each(|node| out.put_u32(node));
         let tag = self.mac(&out).finalize().into_bytes();
         out.put_slice(&tag[..TAG_BYTES]);
         out
     }
 
-    fn open(&self, datagram: &[u8]) -> Option<(Head, Side)> {
+    fn open(&self, datagram: &[u8]) -> Option<(Head, Vec<u32>)> {
         ArbiterKeyId::of(datagram).filter(|id| *id == self.id)?;
         let (text, tag) = datagram.split_last_chunk::<TAG_BYTES>()?;
         self.mac(text).verify_truncated_left(tag).ok()?;
         // `ArbiterKeyId::of` has checked the length, and read the 9 bytes of version and key id.
-        let (mut head, side) = text[9..].split_at(HEAD_BYTES - 9);
+        let (mut head, nodes) = text[9..].split_at(HEAD_BYTES - 9);
         let head = Head {
             kind: head.get_u8(),
             claimant: Member {
@@ -170,16 +185,25 @@ impl ArbiterKey {
                 instance: head.get_u64(),
                 issued_at: Instant::from_nanos(head.get_u64()),
             },
+            epoch: Epoch(head.get_u64()),
+            flags: head.get_u8(),
         };
-        let (nodes, []) = side.as_chunks() else {
+        let (nodes, []) = nodes.as_chunks() else {
             return None;
         };
-        let side = nodes
-            .iter()
-            .map(|node| NodeId::new(u32::from_be_bytes(*node)))
-            .collect::<Option<_>>()?;
-        Some((head, side))
+        Some((
+            head,
+            nodes.iter().copied().map(u32::from_be_bytes).collect(),
+        ))
     }
+}
+
+fn ids(nodes: &Side) -> impl Iterator<Item = u32> {
+    nodes.iter().map(|node| node.get())
+}
+
+fn nodes(ids: &[u32]) -> Option<Side> {
+    ids.iter().copied().map(NodeId::new).collect()
 }
 
 /// The fields that claims and answers share.
@@ -188,6 +212,8 @@ struct Head {
     claimant: Member,
     sent_at: Instant,
     cookie: Cookie,
+    epoch: Epoch,
+    flags: u8,
 }
 
 impl fmt::Debug for ArbiterKey {
@@ -204,12 +230,12 @@ impl ArbiterKeyId {
         (is_valid && datagram[0] == VERSION).then(|| Self((&datagram[1..]).get_u64()))
     }
 
-    /// The key that a datagram of a later version names, and that version. Neither is
+    /// The key that a datagram of another version names, and that version. Neither is
     /// authenticated.
-    pub fn of_later(datagram: &[u8]) -> Option<(Self, u8)> {
+    pub fn of_other(datagram: &[u8]) -> Option<(Self, u8)> {
         let (version, mut rest) = datagram
             .split_first()
-            .filter(|(version, _)| **version > VERSION)?;
+            .filter(|(version, _)| **version != VERSION)?;
         Some((Self(rest.try_get_u64().ok()?), *version))
     }
 }
@@ -223,24 +249,32 @@ impl fmt::Display for ArbiterKeyId {
 impl Claim {
     /// The datagram.
     pub fn seal(&self, key: &ArbiterKey) -> Vec<u8> {
+        let RecordRequest { caught_up, workers } = &self.request;
         let head = Head {
             kind: if self.is_renewal { RENEWAL } else { CLAIM },
             claimant: self.from,
             sent_at: self.sent_at,
             cookie: self.cookie,
+            epoch: caught_up.unwrap_or_default(),
+            flags: caught_up.map_or(0, |_| HAS_EPOCH),
         };
-        key.seal(head, &self.side)
+        key.seal(head, ids(&self.side).chain(GAP).chain(ids(workers)))
     }
 
     /// `None` unless the datagram is a claim that was sealed with this key.
     pub fn open(key: &ArbiterKey, datagram: &[u8]) -> Option<Self> {
-        let (head, side) = key.open(datagram)?;
+        let (head, ids) = key.open(datagram)?;
+        let (side, rest) = ids.split_at(ids.iter().position(|id| *id == 0)?);
         matches!(head.kind, CLAIM | RENEWAL).then_some(Self {
             from: head.claimant,
             sent_at: head.sent_at,
             cookie: head.cookie,
-            side,
+            side: nodes(side)?,
             is_renewal: head.kind == RENEWAL,
+            request: RecordRequest {
+                caught_up: (head.flags & HAS_EPOCH != 0).then_some(head.epoch),
+                workers: nodes(rest.strip_prefix(&GAP)?)?,
+            },
         })
     }
 }
@@ -248,20 +282,24 @@ impl Claim {
 impl Answer {
     /// The datagram.
     pub fn seal(&self, key: &ArbiterKey) -> Vec<u8> {
+        let record = &self.record;
         let head = Head {
             kind: self.ruling as u8,
             claimant: self.to,
             sent_at: self.sent_at,
             cookie: self.cookie,
+            epoch: record.epoch,
+            flags: u8::from(record.is_narrowed) * IS_NARROWED
+                + u8::from(record.cannot_store) * CANNOT_STORE,
         };
-        key.seal(head, &Side::new())
+        key.seal(head, ids(&record.current))
     }
 
     /// `None` unless the datagram is an answer that was sealed with this key.
     pub fn open(key: &ArbiterKey, datagram: &[u8]) -> Option<Self> {
-        use Ruling::{Granted, Released, Renewed, Stale, Starting, Taken};
-        let (head, _) = key.open(datagram)?;
-        let ruling = [Granted, Renewed, Taken, Starting, Stale, Released]
+        use Ruling::{Granted, Outdated, Released, Renewed, Stale, Starting, Taken};
+        let (head, ids) = key.open(datagram)?;
+        let ruling = [Granted, Renewed, Taken, Starting, Stale, Released, Outdated]
             .into_iter()
             .find(|it| *it as u8 == head.kind)?;
         Some(Self {
@@ -269,6 +307,12 @@ impl Answer {
             sent_at: head.sent_at,
             cookie: head.cookie,
             ruling,
+            record: RecordState {
+                current: nodes(&ids)?,
+                epoch: head.epoch,
+                is_narrowed: head.flags & IS_NARROWED != 0,
+                cannot_store: head.flags & CANNOT_STORE != 0,
+            },
         })
     }
 }

@@ -7,6 +7,7 @@
 //! | rule | without it |
 //! |---|---|
 //! | It has quorum only while the nodes in its group have. | An outdated pmxcfs writes alone, on the vote of a daemon whose pmxcfs is away. |
+//! | A group that is one of two [`halves`] waits for the arbiters' record. | The halves write in turn, and only the writes of one survive. |
 //! | Nodes that join the ring do not take that quorum away. | When their return ends a force, the only pmxcfs with the latest writes leaves, and they go on without it. |
 //! | A group that has lost quorum waits for its [`leavers`]. | After a restart, the first to return go on without the last write of the others. |
 //! | It reads each write with the quorum that the write had: see [`feed`]. | One member acknowledges a write that the others discard. |
@@ -17,6 +18,7 @@
 //! with quorum have a Proxmox host in common.
 
 mod feed;
+mod halves;
 mod leavers;
 mod report;
 
@@ -28,7 +30,9 @@ use std::{
 use bytes::Bytes;
 use ipc::message::{ClientId, cpg::Request};
 use protocol::{
-    Instant, NodeId, mutant,
+    Instant, NodeId,
+    arbiter::Side,
+    mutant,
     ring::{Class, Guarantee},
 };
 use tracing::info;
@@ -36,6 +40,7 @@ use votes::{Tally, VoteState, lease::QuorumLease};
 
 use self::{
     feed::Feed,
+    halves::Halves,
     leavers::Leavers,
     report::{HostReport, HostUpdate},
 };
@@ -49,7 +54,7 @@ use crate::{
         outlet::Release,
         sync::Completion,
     },
-    votequorum::{VoteExchange, VoteOutcome},
+    votequorum::{Replica, VoteExchange, VoteOutcome},
 };
 
 /// The process group in which the files are replicated. The name includes its terminating zero.
@@ -71,6 +76,9 @@ pub(super) struct Pmxcfs {
     /// Whether the group had enough votes at the last count.
     outcome: VoteOutcome,
     leavers: Leavers,
+    halves: Halves,
+    /// Whether the local pmxcfs has the database of its group, and that group has quorum.
+    is_caught_up: bool,
     /// Whether this node and another one of the group could be cut off together as a minority.
     has_weak_partner: bool,
     /// The events that cpg gives pmxcfs up to the new view have no quorum.
@@ -94,6 +102,8 @@ impl Pmxcfs {
             prior_writers: BTreeSet::new(),
             outcome: VoteOutcome::TooFew,
             leavers: Leavers::default(),
+            halves: Halves::default(),
+            is_caught_up: false,
             has_weak_partner: false,
             denies_last_writes: false,
             has_lease: false,
@@ -138,6 +148,15 @@ impl Pmxcfs {
         &self.awaited
     }
 
+    /// The local database, for the arbiters.
+    pub(super) fn replica(&self) -> Replica<'_> {
+        let is_host = self.hosts.contains(&self.node.get());
+        Replica {
+            is_caught_up: !is_host || self.is_caught_up && !self.feeds.is_empty(),
+            half: self.halves.half(),
+        }
+    }
+
     /// Starts a sync. Returns this node's report, if it is a Proxmox host. `is_intact`: all members
     /// of the last view have stayed together.
     pub(super) fn begin_sync(&mut self, is_intact: bool) -> Option<Bytes> {
@@ -148,9 +167,15 @@ impl Pmxcfs {
         self.prior_writers.clear();
         let had_votes = self.outcome != VoteOutcome::TooFew;
         let leavers = self.leavers.begin_sync(this, &self.group, had_votes);
+        let is_prior_writer =
+            is_intact && self.has_lease && self.may_have_votes() && !self.halves.is_waiting();
+        if !is_prior_writer {
+            self.halves.end_group();
+        }
+        self.is_caught_up = false;
         let report = HostReport {
             hangs: self.hung.contains(&this),
-            is_prior_writer: is_intact && self.has_lease && self.may_have_votes(),
+            is_prior_writer,
             leavers,
         };
         let encode = || {
@@ -228,6 +253,12 @@ impl Pmxcfs {
         }
         let has_votes = self.outcome != VoteOutcome::TooFew;
         self.leavers.handle_count(&self.group, has_votes);
+        if self.may_have_votes() {
+            let (workers, is_half) = self.workers(votes, |_| true);
+            self.halves.follow(workers, is_half);
+        } else {
+            self.halves.end_group();
+        }
         let this = self.node.get();
         let pair = |other| {
             votes
@@ -270,15 +301,29 @@ impl Pmxcfs {
     /// Those of the chosen members that count for pmxcfs: the nodes in its group, and those without
     /// Proxmox, which vote like a quorum device.
     fn tally<'a>(&self, votes: &'a VoteState, is_chosen: impl Fn(u32) -> bool) -> Tally<'a> {
-        let counts = |node| {
-            if mutant!(AbsentPmxcfsVotes) {
-                return true;
-            }
-            self.group.contains(&node) || !self.hosts.contains(&node)
-        };
         votes
             .tally()
-            .only(|member| counts(member.node) && is_chosen(member.node))
+            .only(|member| self.counts(member.node) && is_chosen(member.node))
+    }
+
+    fn counts(&self, node: u32) -> bool {
+        if mutant!(AbsentPmxcfsVotes) {
+            return true;
+        }
+        self.group.contains(&node) || !self.hosts.contains(&node)
+    }
+
+    /// The nodes of that tally, and whether they are one of the [`halves`] of their ring.
+    fn workers(&self, votes: &VoteState, is_chosen: impl Fn(u32) -> bool) -> (Side, bool) {
+        let members = votes.members().iter().map(|member| member.node);
+        let chosen = members.filter(|node| self.counts(*node) && is_chosen(*node));
+        let workers: Side = chosen.filter_map(NodeId::new).collect();
+        if mutant!(GroupNeedsNoRecord) {
+            return (workers, false);
+        }
+        let is_half =
+            workers.len() < votes.members().len() && self.tally(votes, is_chosen).needs_arbiters();
+        (workers, is_half)
     }
 
     /// Decides on the writes that were left when the last ring ended, while the group is still the
@@ -290,6 +335,14 @@ impl Pmxcfs {
         votes: Option<&VoteExchange>,
     ) {
         self.denies_last_writes = !votes.is_some_and(|votes| self.survives(completion, votes));
+        // If the halves have merged again at once, the group that follows does not show this one.
+        if !self.denies_last_writes
+            && self.may_have_votes()
+            && let Some(votes) = votes.and_then(|it| it.node().vote_state())
+            && let (workers, true) = self.workers(votes, |node| completion.has_stayed(node))
+        {
+            self.halves.keep_last_writes(&workers);
+        }
     }
 
     /// Whether the writes that were left when the last ring ended may be stored. Only the members
@@ -400,12 +453,21 @@ impl Pmxcfs {
             return;
         };
         self.follow_lease(node.now, votequorum.lease());
-        let may_have_quorum = self.has_lease && self.may_have_votes();
-        let is_decided = node.is_regular && self.outcome != VoteOutcome::Undecided;
+        let mut may_have_quorum = self.has_lease && self.may_have_votes();
+        let mut is_decided = node.is_regular && self.outcome != VoteOutcome::Undecided;
+        if is_decided {
+            let permission = |number| votequorum.half_permission(node.now, number);
+            let outcome = self.halves.decide(may_have_quorum, permission);
+            may_have_quorum = outcome != VoteOutcome::TooFew;
+            is_decided = outcome != VoteOutcome::Undecided;
+        }
+        let may_catch_up = is_decided && may_have_quorum && votequorum.has_arbiters();
+        self.is_caught_up = false;
         for feed in self.feeds.values_mut() {
             if is_decided {
                 feed.decide(may_have_quorum, &mut out.outlets);
             }
+            self.is_caught_up |= may_catch_up && feed.has_caught_up(node.now, &mut out.outlets);
             // Until the ring and the votes are settled, pmxcfs can lose quorum, but not gain it.
             let is_quorate = may_have_quorum && (is_decided || feed.was_told_quorate());
             feed.send(node.now, is_quorate, node.quorum, out);

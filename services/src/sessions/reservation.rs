@@ -5,8 +5,8 @@
 //!
 //! | proof | typical case |
 //! |---|---|
-//! | Each partition with quorum has one of its members. | a majority |
-//! | A member has been serving since that reservation. | the survivor of a pair with an arbiter |
+//! | Each partition with quorum has one of its members, or arbiters know one to be current. | a majority; a half with an arbiter |
+//! | A member has been serving since that reservation. | the survivor of a pair with corosync-qdevice |
 //! | No member's last reservation includes an absent node. | that survivor after a restart |
 //!
 //! After force or the loss of disks, nobody knows the latest reservation. So a block also starts no

@@ -7,6 +7,7 @@ mod arbitration;
 mod local;
 pub(crate) mod relay;
 mod secrets;
+mod terms;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -16,13 +17,19 @@ use ipc::message::{
 };
 use protocol::{
     Instant, Member, NodeId,
-    arbiter::{ArbiterKeyId, ArbiterSecret},
+    arbiter::{ArbiterKeyId, ArbiterSecret, Standing},
 };
 use tracing::info;
 use votes::{Change, Device, DeviceSettings, NodeVotes, Settings, VoteState, lease::QuorumLease};
 
 pub(super) use self::arbitration::Situation;
-use self::{arbiters::Arbiters, arbitration::Arbitration, local::LocalDevice, secrets::Credential};
+pub(crate) use self::terms::{Replica, ReplicaHalf};
+use self::{
+    arbiters::Arbiters,
+    arbitration::{ArbiterVote, Arbitration},
+    local::LocalDevice,
+    secrets::Credential,
+};
 use super::{message::VoteMessage, route::Route};
 use crate::{
     event::client_ring,
@@ -173,19 +180,30 @@ impl QuorumDevice {
         if !state.registered {
             self.names.remove(&sender);
         }
+        if sender != self.this.node {
+            return;
+        }
+        if let Some(standing) = self.standing() {
+            standing.end_round();
+        }
         // A newer state may have waited for this delivery: see `announce`.
-        if sender == self.this.node && self.local.announced() {
+        if self.local.announced() {
             self.announce(route, out);
         }
     }
 
     /// Sends the device's state to the members. If an earlier state is still in transit, this one
     /// follows it. During a sync they would drop it, so it follows the sync then.
+    ///
+    /// The message also serves as the round of [`Standing`].
     fn announce(&mut self, route: Route, out: &mut Outbox) {
         if route.is_current()
             && let Some(state) = self.local.announce()
         {
             route.change(Change::Device(state), out);
+            if let Some(standing) = self.standing() {
+                standing.begin_round();
+            }
         }
     }
 
@@ -334,6 +352,10 @@ impl QuorumDevice {
         self.arbitration.as_mut()
     }
 
+    fn standing(&mut self) -> Option<&mut Standing> {
+        Some(&mut self.arbitration.as_mut()?.arbiters_mut().terms.standing)
+    }
+
     /// See [`votes::Rules::arbiters`].
     fn arbiters_id(&self) -> u64 {
         self.arbiters().map_or(0, Arbiters::id)
@@ -378,15 +400,12 @@ impl QuorumDevice {
                 .for_each(|it| it.request(now, route, out));
         }
         if route.is_current()
-            && let Some(arbiters) = self.arbiters()
+            && let Some(arbitration) = &mut self.arbitration
             && let Some(votes) = node.vote_state()
         {
-            let is_alive = arbiters.is_alive(now);
-            let has_grant = now < arbiters.vote_until(now, |node| votes.member(node).is_some());
-            let casts = has_grant && arbiters.shows_grant(now);
-            // Without a grant, the verdict waits only while there is a lease that one could save.
-            let is_final = has_grant || !lease.is_valid(now);
-            if self.local.report_arbiters(is_alive, casts, is_final) {
+            let is_alive = arbitration.arbiters().is_alive(now);
+            let ArbiterVote { casts, is_final } = arbitration.vote(now, votes, lease);
+            if self.local.report_arbiters(is_alive, casts, is_final) || arbitration.wants_round() {
                 self.announce(route, out);
             }
         }

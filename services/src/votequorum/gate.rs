@@ -26,7 +26,7 @@ use votes::{
 };
 
 use super::{
-    device::{QuorumDevice, Situation},
+    device::{QuorumDevice, Replica, Situation},
     exchange::{VoteExchange, VoteOutcome},
     message::VoteMessage,
     route::Route,
@@ -136,6 +136,14 @@ pub(crate) struct InstalledRing<'a> {
     pub(crate) promised: &'a BTreeMap<NodeId, Instant>,
     /// How long it waits for its token after a visit. The length of the lease follows from this.
     pub(crate) absence_max: Duration,
+}
+
+/// What the arbiters need to know beside the gate's own state.
+#[derive(Clone, Copy)]
+pub(super) struct ArbiterFacts<'a> {
+    pub(super) node: &'a NodeVotes,
+    pub(super) ring: RingWatch,
+    pub(super) replica: Replica<'a>,
 }
 
 /// How often lost nodes are asked whether they still hold a lease.
@@ -528,34 +536,48 @@ impl ViewGate {
         self.lease.set_arbiters_until(Instant::ZERO);
     }
 
+    /// Lets the arbiters, if there are any, follow the ring, and takes their grants for the lease.
+    /// [`Self::watch`] follows.
+    pub(super) fn watch_arbiters(
+        &mut self,
+        now: Instant,
+        facts: ArbiterFacts<'_>,
+        answers: impl Iterator<Item = (NodeId, RollCallPromise)>,
+        device: &mut QuorumDevice,
+        out: &mut Outbox,
+    ) {
+        let Some(arbitration) = device.arbitration_mut() else {
+            return;
+        };
+        let route = self.route();
+        let situation = Situation {
+            node: facts.node,
+            lease: &self.lease,
+            ring: facts.ring,
+            current: route.ring().take_if(|_| route.is_current()),
+            is_announced: matches!(route, Route::Open(_)),
+            replica: facts.replica,
+            view: &self.announced.members,
+            is_unrivalled: self.holders.expire_at(now).is_none(),
+            absence_max: self.absence_max,
+        };
+        let until = arbitration.watch(now, &situation, answers, out);
+        self.lease.set_arbiters_until(until);
+        device.report_arbiters(now, facts.node, &self.lease, route, out);
+    }
+
     /// Renews the lease from the token's visits, the `answers` to the roll call and the arbiters'
     /// grants, or lets it expire.
     pub(super) fn watch(
         &mut self,
         now: Instant,
         ring: RingWatch,
-        answers: impl Iterator<Item = (NodeId, RollCallPromise)> + Clone,
+        answers: impl Iterator<Item = (NodeId, RollCallPromise)>,
         node: &NodeVotes,
-        device: &mut QuorumDevice,
-        out: &mut Outbox,
     ) -> Option<LeaseEvent> {
         // This incarnation is running, so the last one has ended. If the wait for old leases
         // counted from the first ring instead, a restart during a failover could double its time.
         self.last_incarnation_ended_by(now);
-        if let Some(arbitration) = device.arbitration_mut() {
-            let situation = Situation {
-                node,
-                lease: &self.lease,
-                ring,
-                is_current: self.route().is_current(),
-                view: &self.announced.members,
-                is_unrivalled: self.holders.expire_at(now).is_none(),
-                absence_max: self.absence_max,
-            };
-            let until = arbitration.watch(now, &situation, answers.clone(), out);
-            self.lease.set_arbiters_until(until);
-            device.report_arbiters(now, node, &self.lease, self.route(), out);
-        }
         // Counting answers is too slow for every turn of a busy ring. They are only needed when the
         // token has stopped renewing the lease: because it is late, or during a sync.
         let is_overdue = ring

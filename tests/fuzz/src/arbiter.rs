@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use ::arbiter::{Arbiter, Invitation};
+use ::arbiter::{Arbiter, Invitation, ReturnPath};
 use protocol::{
     BootId, Instant, Member, NodeId,
-    arbiter::{Answer, ArbiterKey, Claim, Cookie},
+    arbiter::{Answer, ArbiterKey, Claim, Cookie, Epoch, RecordRequest},
 };
 use zeroize::Zeroizing;
 
@@ -21,11 +21,11 @@ pub fn run(bytes: &[u8]) {
     let (mut input, mut now, from) = (
         Input(bytes),
         Instant::from_nanos(0),
-        ([192, 0, 2, 1], 1).into(),
+        ReturnPath { peer: ([192, 0, 2, 1], 1).into(), local: None },
     );
     let (mut shared, mut private) = (Arbiter::default(), Arbiter::default());
-    shared.serve(now, 1, &clusters);
-    private.serve(now, 1, &clusters[..1]);
+    shared.serve(now, 1, &clusters, [].into());
+    private.serve(now, 1, &clusters[..1], [].into());
     let mut cookies = [Cookie::default(); 2];
     while !input.is_empty() {
         now = now + Duration::from_millis(u64::from(input.u8()) * 20);
@@ -82,5 +82,9 @@ fn claim(input: &mut Input<'_>, mut cookie: Cookie) -> Claim {
             .map(node)
             .collect(),
         is_renewal: flags & 1 != 0,
+        request: RecordRequest {
+            caught_up: (flags & 4 != 0).then(|| Epoch(u64::from(input.u8() % 8))),
+            workers: input.take(usize::from(flags >> 3 & 3)).iter().copied().map(node).collect(),
+        },
     }
 }

@@ -13,7 +13,7 @@ use lab::{Flavour, sandbox::Test};
 
 use crate::system::{
     applications::sessions,
-    membership::arbiter,
+    membership::{arbiter, record},
     operations::{changes, nodes},
     security::cleartext,
 };
@@ -76,6 +76,9 @@ fn test_of(kind: RemedyKind) -> &'static str {
         ForceLocks => name(&sessions::what_cannot_be_safe_is_refused_with_its_reason),
         ReplaceArbiter => {
             name(&arbiter::an_arbiter_that_has_lost_its_key_is_replaced_at_the_same_address)
+        }
+        RepairArbiterDisk => {
+            name(&record::an_arbiter_that_cannot_store_is_reported_before_the_failover)
         }
         StopDlm => name(&crate::interop::dlm::commands_that_would_break_the_dlm_are_refused),
         StopBeforeRemoval => name(

@@ -13,7 +13,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use protocol::{
     BootId, Instant, Member, NodeId,
-    arbiter::{Answer, Claim, Claimant, Cookie, Grants, LEASE, Side},
+    arbiter::{Answer, Claim, Claimant, Cookie, Grants, LEASE, RecordState, Side},
     mutant::{self, Mutant},
 };
 use stateright::{Checker, HasDiscoveries, Model, Property};
@@ -149,6 +149,7 @@ impl State {
                     arbiter,
                     Answer {
                         cookie: Cookie::default(),
+                        record: RecordState::default(),
                         ..answer
                     },
                 ));
@@ -162,7 +163,7 @@ impl State {
                 self.restarts += 1;
                 self.arbiters[arbiter] = (
                     self.restarts.into(),
-                    Grants::new(self.restarts.into(), at_arbiter),
+                    Grants::new(self.restarts.into(), at_arbiter, all_nodes()),
                 );
             }
             Step::Tick => self.ticks += 1,
@@ -173,6 +174,11 @@ impl State {
 
 fn side(nodes: &[u32]) -> Side {
     nodes.iter().copied().filter_map(NodeId::new).collect()
+}
+
+/// No claim narrows the record, so all nodes stay current. [`Records`](crate::Records) checks that rule.
+fn all_nodes() -> Side {
+    side(&[1, 2, 3, 4])
 }
 
 impl Model for Search {
@@ -191,7 +197,7 @@ impl Model for Search {
             ticks: 0,
             claims_sent: 0,
             restarts: 0,
-            arbiters: vec![(0, Grants::new(0, Instant::ZERO)); self.bounds.arbiters],
+            arbiters: vec![(0, Grants::new(0, Instant::ZERO, all_nodes())); self.bounds.arbiters],
             claimants: (0..).zip(&self.bounds.sides).map(claimant).collect(),
             claims: BTreeSet::new(),
             answers: BTreeSet::new(),
@@ -227,7 +233,8 @@ impl Model for Search {
             state
                 .answers
                 .iter()
-                .map(|&(to, from, answer)| Step::Hear(to, from, answer)),
+                .cloned()
+                .map(|(to, from, answer)| Step::Hear(to, from, answer)),
         );
         steps.extend(
             (0..*arbiters)

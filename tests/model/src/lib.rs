@@ -12,7 +12,7 @@
 //! disjoint rings.
 //!
 //! [`Daemons`] is a second model of the same code, with fewer steps and every input. [`Leases`] is a
-//! model of the arbiters' grants, and [`Views`] one of the quorum lease.
+//! model of the arbiters' grants, [`Records`] one of their records, and [`Views`] one of the quorum lease.
 //!
 //! Not covered: what is outside the promise (`docs/reference/guarantees.md`).
 
@@ -21,6 +21,7 @@ mod cluster;
 mod daemons;
 mod machines;
 mod menus;
+mod records;
 #[cfg(test)]
 mod searches;
 mod views;
@@ -32,6 +33,7 @@ pub use self::{
     arbiter::Leases,
     cluster::Cluster,
     daemons::{Coverage, Daemons},
+    records::Records,
     views::Views,
 };
 

@@ -18,6 +18,9 @@ mod pacemaker;
 #[path = "../scenarios/clients/proxmox/plans.rs"]
 mod proxmox;
 mod reach;
+#[path = "../scenarios/voting/record/plans.rs"]
+#[expect(dead_code, reason = "some plans detect no mutation")]
+mod record;
 mod recovery;
 mod services;
 
@@ -25,7 +28,7 @@ use std::time::Duration;
 
 pub(crate) use self::{
     administration::*, admission::*, leases::*, links::*, membership::*, ordering::*, overload::*,
-    pacemaker::*, proxmox::*, reach::*, recovery::*, services::*,
+    pacemaker::*, proxmox::*, reach::*, record::*, recovery::*, services::*,
 };
 
 fn ms(ms: u64) -> Duration {

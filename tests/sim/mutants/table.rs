@@ -1,6 +1,6 @@
 //! For each rule, the run that is known to detect its breach.
 
-use model::{Cluster, Leases, Views};
+use model::{Cluster, Leases, Records, Views};
 use protocol::mutant::Mutant;
 
 use crate::{probe::Probe, scenarios};
@@ -52,6 +52,7 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::OneVisitStability | M::DuplicateTokenCounts | M::AruRaisedByOthers => {
             scenario!(what_counts_as_held_by_all_is_held_by_all)
         }
+        M::LongLeaseKept => scenario!(a_long_lease_ends_when_the_members_assume_a_short_one),
         M::StrangersBridgeLease => scenario!(only_companions_renew_a_lease_in_the_sync),
         M::PacingIgnored => scenario!(slow_hosts_start_together),
         M::SlowTokenLost => scenario!(a_rotation_outlasts_the_token_timeout),
@@ -161,6 +162,18 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
             }]
         }
         M::LeaseOutlastsGrant => scenario!(a_member_without_a_grant_of_its_own_has_no_quorum),
+        M::AbsentNodesStayCurrent | M::HalfWorksBeforeStored | M::OldCatchUpCounts => {
+            vec![Probe::Scenario {
+                name: "the model of records",
+                run: a_half_has_the_history,
+            }]
+        }
+        M::RingNeedsNoRecord => scenario!(a_half_waits_for_the_arbiters_disk),
+        M::GroupNeedsNoRecord => scenario!(the_pmxcfs_of_a_pair_restart_in_turn),
+        M::CurrentBeforeUpdate => scenario!(a_node_fails_before_it_has_updated_its_peer),
+        M::CurrentBeforeTokens => {
+            scenario!(a_node_that_cannot_store_the_last_tokens_is_not_current)
+        }
         M::AnyArbiterVotes => scenario!(only_the_arbiters_of_the_voter_set_count),
         M::LeaseWithoutMargin
         | M::LeaseFromLastVisit
@@ -271,6 +284,18 @@ fn one_side_has_the_vote() {
         if let Some(violation) = leases.check().violation {
             panic!("{violation}");
         }
+    }
+}
+
+fn a_half_has_the_history() {
+    for (terms, faults) in [(4, 0), (3, 2)] {
+        let records = Records {
+            partitions: Records::PAIR,
+            arbiters: 1,
+            terms,
+            faults,
+        };
+        assert_eq!(records.check().violation, None);
     }
 }
 

@@ -5,3 +5,4 @@ mod availability;
 mod hung_disk;
 mod leases;
 mod quorum;
+mod record;

@@ -53,7 +53,7 @@ mod timing;
 mod turn;
 
 pub use self::host::HostCosts;
-pub use arbiters::ArbiterMachines;
+pub use arbiters::{ArbiterDisk, ArbiterMachines};
 pub use connections::SessionConnection;
 pub use machines::{Cut, Fault, Machine, Machines, Stage};
 pub use queries::{DeliveryGap, RingsTold};
@@ -249,6 +249,8 @@ enum Event {
         arbiter: usize,
         datagram: Rc<[u8]>,
     },
+    /// A write of an arbiter ends.
+    ArbiterDisk { arbiter: usize },
     /// A datagram of an arbiter arrives at a node.
     Answer { node: usize, datagram: Rc<[u8]> },
     /// A node processes its inputs.
@@ -801,6 +803,7 @@ impl World {
                 arbiter,
                 datagram,
             } => self.on_claim(node, arbiter, &datagram),
+            Event::ArbiterDisk { arbiter } => self.on_arbiter_disk(arbiter),
             Event::Answer { node, datagram } if self.nodes[node].executive.is_some() => {
                 self.nodes[node].arbiter_answers.push(datagram);
                 self.wants_turn(node);

@@ -111,6 +111,13 @@ pub(super) fn status(arbiter: &admin::Arbiter) -> Span {
         ArbiterStatus::Votes => Tone::Good.of("votes for this node"),
         ArbiterStatus::Idle => plain("answers"),
         ArbiterStatus::Taken => Tone::Bad.of("votes for another partition"),
+        ArbiterStatus::Behind => Tone::Warning.of("votes, but this node could not take over yet"),
+        ArbiterStatus::Outdated => Tone::Bad.of(format_args!(
+            "waits for {}, which may have later changes",
+            api::any_of(&arbiter.current)
+        )),
+        ArbiterStatus::NoRecord => Tone::Bad.of("has no record of the current nodes"),
+        ArbiterStatus::CannotStore => Tone::Bad.of("cannot store its record"),
         ArbiterStatus::Starting => Tone::Warning.of("is starting"),
         ArbiterStatus::Duplicate => Tone::Bad.of("runs on two machines"),
         ArbiterStatus::Silent => Tone::Bad.of("does not answer"),

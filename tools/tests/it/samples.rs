@@ -154,7 +154,7 @@ fn full_state() -> Value {
         "force": "temporary", "is_adjusted": true,
         "obstacle": "text", "options": ["two_node"],
         "device": {
-            "model": "net", "name": "text", "arbiters": [{ "addresses": [address], "status": "votes", "round_trip_ms": 1 }],
+            "model": "net", "name": "text", "arbiters": [{ "addresses": [address], "status": "votes", "round_trip_ms": 1, "current": [1], "record_lost_ms": 1 }],
         },
     });
     let files = json!({
@@ -232,7 +232,11 @@ fn answers_of_earlier_releases_are_read() {
         "starting",
         "duplicate",
         "silent",
-        "no_secret"
+        "no_secret",
+        "behind",
+        "outdated",
+        "no_record",
+        "cannot_store"
     ]);
     check_type::<Vec<api::ArbiterStatus>>("arbiter-statuses", statuses);
 
@@ -396,6 +400,8 @@ fn add_troubles(daemon: &mut Daemon) {
         let arbiter = api::Arbiter {
             round_trip_ms: Some(1),
             addresses: vec![([192, 0, 2, 9], 5403).into()],
+            current: vec![1],
+            record_lost_ms: Some(1),
             ..api::Arbiter::default()
         };
         let device = api::Device {

@@ -1,11 +1,12 @@
-//! The arbiter of a development cluster. Partitions do not cut it off.
+//! The arbiter of a development cluster. Partitions do not cut it off. It lives as long as its
+//! cluster, so it keeps its record in memory.
 
 use std::{io, net::Ipv4Addr, thread, time};
 
 use config::arbiters::ListedArbiter;
 use protocol::{
     Instant,
-    arbiter::{ArbiterKey, Claim, Grants, LEASE},
+    arbiter::{ArbiterKey, Claim, Grants, LEASE, Side},
 };
 
 use crate::net::bind_udp;
@@ -17,19 +18,23 @@ pub(super) fn start(key: ArbiterKey) -> io::Result<ListedArbiter> {
         id: key.id(),
         addresses: vec![socket.local_addr()?],
     };
-    let mut grants = Grants::new(1, Instant::ZERO);
+    let mut grants = Grants::new(1, Instant::ZERO, Side::new());
     let started = time::Instant::now();
     thread::Builder::new()
         .name("arbiter".to_owned())
         .spawn(move || {
             let mut buffer = vec![0; 1 << 16];
             loop {
+                let Ok((bytes, from)) = socket.recv_from(&mut buffer) else {
+                    continue;
+                };
                 // The key is new, so there is no earlier grant to wait for.
-                if let Ok((bytes, from)) = socket.recv_from(&mut buffer)
-                    && let Some(claim) = Claim::open(&key, &buffer[..bytes])
-                    && let Some(answer) =
-                        grants.decide(Instant::ZERO + LEASE + started.elapsed(), &claim)
-                {
+                let now = Instant::ZERO + LEASE + started.elapsed();
+                let claim = Claim::open(&key, &buffer[..bytes]);
+                let answer = claim.and_then(|claim| grants.decide(now, &claim));
+                grants.begin_write();
+                // Only this claim can have waited for the write.
+                for answer in answer.into_iter().chain(grants.end_write(now, true)) {
                     let _ = socket.send_to(&answer.seal(&key), from);
                 }
             }

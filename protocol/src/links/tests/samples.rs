@@ -1,12 +1,15 @@
 //! An example of all that this crate sends, against the samples of earlier releases.
 
-use ::samples::{check_bytes, check_equal};
+use ::samples::{check_bytes, check_equal, check_refused};
 use bytes::BytesMut;
 
 use super::*;
 use crate::{
     RingId, RingSeq,
-    arbiter::{Answer, ArbiterKeyId, ArbiterSecret, Claim, Cookie, Ruling},
+    arbiter::{
+        Answer, ArbiterKeyId, ArbiterSecret, Claim, Cookie, Epoch, RecordRequest, RecordState,
+        Ruling,
+    },
     crypto::{
         Class, ClusterSecret, Opener, Salt, Sealed, SenderKeys,
         noise::{Key, Role},
@@ -399,7 +402,7 @@ fn datagrams_and_handshakes_of_earlier_releases_open() {
 
 #[test]
 fn claims_and_answers_of_earlier_releases_are_read() {
-    use Ruling::{Granted, Released, Renewed, Stale, Starting, Taken};
+    use Ruling::{Granted, Outdated, Released, Renewed, Stale, Starting, Taken};
     let key = ArbiterSecret([7; 32]).key("shop");
     let (from, sent_at) = (member(1, 2), Instant::from_nanos(3));
     let cookie = Cookie {
@@ -413,16 +416,24 @@ fn claims_and_answers_of_earlier_releases_are_read() {
             cookie,
             side: [node(1), node(other)].into(),
             is_renewal,
+            request: RecordRequest {
+                caught_up: is_renewal.then_some(Epoch(8)),
+                workers: [node(other)].into(),
+            },
         }
         .seal(&key)
     });
-    let later = [&[2], &claims[0][1..]].concat();
+    let later = [&[3], &claims[0][1..]].concat();
     assert_eq!(
-        (ArbiterKeyId::of(&later), ArbiterKeyId::of_later(&later)),
-        (None, Some((key.id(), 2)))
+        (ArbiterKeyId::of(&later), ArbiterKeyId::of_other(&later)),
+        (None, Some((key.id(), 3)))
     );
-    assert_eq!(ArbiterKeyId::of_later(&claims[0]), None);
-    check_bytes("arbiter/claims", &[], claims, |bytes| {
+    assert_eq!(ArbiterKeyId::of_other(&claims[0]), None);
+    check_refused("arbiter/claims", |bytes| Claim::open(&key, bytes).is_some());
+    check_refused("arbiter/answers", |bytes| {
+        Answer::open(&key, bytes).is_some()
+    });
+    check_bytes("arbiter/v2/claims", &[], claims, |bytes| {
         Some(Claim::open(&key, bytes)?.seal(&key))
     });
     // The tag covers the kind, so the check cannot try other kinds. A new ruling does not compile
@@ -434,17 +445,24 @@ fn claims_and_answers_of_earlier_releases_are_read() {
         Starting => 4,
         Stale => 5,
         Released => 6,
+        Outdated => 7,
     };
-    let answers = [Granted, Renewed, Taken, Starting, Stale, Released].map(|ruling| {
+    let answers = [Granted, Renewed, Taken, Starting, Stale, Released, Outdated].map(|ruling| {
         Answer {
             to: member(number(ruling), 2),
             sent_at,
             cookie,
             ruling,
+            record: RecordState {
+                current: [node(6), node(7)].into(),
+                epoch: Epoch(8),
+                is_narrowed: ruling == Granted,
+                cannot_store: ruling == Renewed,
+            },
         }
         .seal(&key)
     });
-    check_bytes("arbiter/answers", &[], answers, |bytes| {
+    check_bytes("arbiter/v2/answers", &[], answers, |bytes| {
         Some(Answer::open(&key, bytes)?.seal(&key))
     });
 }

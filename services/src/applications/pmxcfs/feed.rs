@@ -36,6 +36,16 @@ pub(super) struct Feed {
     /// The time to the next probe, while an event waits for the reader. It doubles with each one.
     backoff: Duration,
     exchange: Option<StateExchange>,
+    update: Update,
+}
+
+/// How far the present group has come in giving all members the winning database.
+#[derive(Debug)]
+enum Update {
+    /// These members have sent their states.
+    Open(Vec<u32>),
+    /// This pmxcfs has that database when it has read the event with this number.
+    Complete(u64),
 }
 
 /// After each change of their group, the members send their states, and writes wait for that. Only
@@ -66,6 +76,7 @@ impl Feed {
             was_told_quorate: false,
             backoff: PROBE_FAST,
             exchange: None,
+            update: Update::Open(Vec::new()),
         }
     }
 
@@ -81,6 +92,23 @@ impl Feed {
     pub(super) fn hung_for(&self) -> Duration {
         let exchange = self.exchange.as_ref();
         exchange.map_or(Duration::ZERO, |it| it.blocked_for)
+    }
+
+    /// Whether pmxcfs has the database of its present group. If it has only to read that, a probe
+    /// follows soon, because the node cannot take over before.
+    pub(super) fn has_caught_up(&self, now: Instant, outlets: &mut Outlets) -> bool {
+        if mutant!(CurrentBeforeUpdate) {
+            return true;
+        }
+        let (Update::Complete(last), Some(outlet)) = (&self.update, outlets.get(self.member))
+        else {
+            return false;
+        };
+        let has_read = outlet.consumed_count() > *last;
+        if !has_read {
+            outlets.probe_by(now + PROBE_UPDATE);
+        }
+        has_read
     }
 
     /// A connection of the process has opened or closed.
@@ -126,6 +154,9 @@ impl Feed {
                 // A member that is alone sends no state.
                 if members.len() > 1 {
                     exchange.silent.extend(members.iter().map(|it| it.nodeid));
+                    self.update = Update::Open(Vec::new());
+                } else {
+                    self.update = Update::Complete(self.seen);
                 }
             }
             cpg::Event::Deliver {
@@ -137,6 +168,7 @@ impl Feed {
                 fragment: message,
                 ..
             } => {
+                self.follow_update(*nodeid, message);
                 let Some(exchange) = &mut self.exchange else {
                     return;
                 };
@@ -147,6 +179,20 @@ impl Feed {
                 }
             }
             cpg::Event::PartialDeliver { .. } | cpg::Event::TotemConfigurationChange { .. } => {}
+        }
+    }
+
+    fn follow_update(&mut self, sender: u32, message: &[u8]) {
+        let Update::Open(answered) = &mut self.update else {
+            return;
+        };
+        let is = |kind: u16| message.starts_with(&kind.to_ne_bytes());
+        let has_answered = answered.contains(&sender);
+        if is(KIND_STATE) && !has_answered {
+            answered.push(sender);
+        } else if is(KIND_UPDATE_COMPLETE) && has_answered {
+            // Without its sender's state before it, it would end the update of an earlier group.
+            self.update = Update::Complete(self.seen);
         }
     }
 
@@ -235,9 +281,15 @@ impl Feed {
     }
 }
 
-/// The first two bytes of a message with which pmxcfs sends a file to the members that lack it
-/// (`dfsm.c` in pve-cluster 9.1.6). The daemon reads nothing else of its messages.
+/// The first two bytes of the messages with which pmxcfs sends its state, a file to the members that
+/// lack it, and the end of those files (`dfsm.c` in pve-cluster 9.1.6). The daemon reads nothing else
+/// of its messages.
+const KIND_STATE: u16 = 2;
 const KIND_UPDATE: u16 = 3;
+const KIND_UPDATE_COMPLETE: u16 = 4;
+
+/// The wait for a reader of that end.
+const PROBE_UPDATE: Duration = Duration::from_millis(20);
 
 /// The first wait for a reader.
 const PROBE_FAST: Duration = Duration::from_millis(2);

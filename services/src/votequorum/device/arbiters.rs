@@ -13,13 +13,13 @@ use api::{ArbiterStatus, NodeEvent, milliseconds};
 use protocol::{
     Instant, Member, NodeId,
     arbiter::{
-        Answer, ArbiterList, ArbiterSecret, ArbiterSettings, Claim, Claimant, Grant, LEASE, Ruling,
-        Side,
+        Answer, ArbiterList, ArbiterSecret, ArbiterSettings, Claim, Claimant, Epoch, Grant, LEASE,
+        Permission, RecordObstacle, RecordState, Ruling, Side,
     },
     random,
 };
 
-use super::{relay, secrets::Credential};
+use super::{relay, secrets::Credential, terms::Terms};
 use crate::node::{effect::Effect, outbox::Outbox};
 
 /// The arbiters that vote together as one quorum device.
@@ -47,6 +47,9 @@ pub(crate) struct Arbiters {
     /// An earlier time than `send_at` for the next claim, if a recent answer may soon be needed.
     probe_at: Instant,
     seed: u64,
+    pub(super) terms: Terms,
+    /// When the claims last began to ask for something new of the records.
+    asked_since: Instant,
 }
 
 /// When a new side is claimed.
@@ -80,6 +83,20 @@ struct Contact {
     duplicate_until: Instant,
     /// The last event about it.
     reported: ArbiterStatus,
+    /// What the last claim has asked of the record.
+    asked: Asked,
+    /// Since when its record is empty.
+    empty_since: Option<Instant>,
+    /// When its record has last turned from a filled one into an empty one.
+    record_lost_at: Option<Instant>,
+}
+
+/// A request to an arbiter's record, as far as it tells one from the next.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+struct Asked {
+    proof: Option<Epoch>,
+    /// The count of the term for which the record is to be narrowed.
+    term: Option<u64>,
 }
 
 /// The interval of claims. A grant survives eight lost ones in a row.
@@ -120,6 +137,8 @@ impl Arbiters {
             send_at: Instant::ZERO,
             probe_at: Instant::NEVER,
             seed: this.boot.0,
+            terms: Terms::new(this.node, listed.arbiters.len()),
+            asked_since: Instant::ZERO,
         }
     }
 
@@ -144,11 +163,13 @@ impl Arbiters {
 
     /// Whether most arbiters vote for another partition, which proves that it runs.
     pub(crate) fn have_rival(&self, now: Instant) -> bool {
-        self.contacts
-            .iter()
-            .filter(|contact| contact.status(now) == ArbiterStatus::Taken)
-            .count()
-            >= self.majority()
+        let is_taken = |contact: &&Contact| {
+            let latest = contact.claimant.latest();
+            contact.status(now).answers()
+                && !contact.claimant.holds(now)
+                && latest.is_some_and(|answer| answer.ruling == Ruling::Taken)
+        };
+        self.contacts.iter().filter(is_taken).count() >= self.majority()
     }
 
     /// The side of the claims. Every grant is for these nodes, or for more.
@@ -183,11 +204,7 @@ impl Arbiters {
         recent: Duration,
         out: &mut Outbox,
     ) -> bool {
-        let holding = self
-            .contacts
-            .iter()
-            .filter(|contact| contact.claimant.holds(now))
-            .count();
+        let holding = self.holding(now);
         // With several arbiters, each side of a partition can hold some grants and neither a
         // majority. Claiming the empty side releases ours.
         // That helps only if another side wants them.
@@ -214,6 +231,10 @@ impl Arbiters {
             self.claimed_since = now;
             self.send_at = now;
         }
+        if self.has_new_request(now) {
+            self.asked_since = now;
+            self.send_at = now;
+        }
         if self.send_at.min(self.next_probe(silent_at, recent)) <= now {
             self.send(now, out);
         }
@@ -224,6 +245,38 @@ impl Arbiters {
                 .filter_map(|contact| contact.news(now)),
         );
         is_new
+    }
+
+    /// The number of arbiters that have granted the claimed side.
+    fn holding(&self, now: Instant) -> usize {
+        let holds = |contact: &&Contact| contact.claimant.holds(now);
+        self.contacts.iter().filter(holds).count()
+    }
+
+    /// Whether the records may be narrowed. That decides a tie for good, so it must not overtake the
+    /// claim for the ring, nor win only some of the arbiters. A single one checks that by itself, which
+    /// saves a round trip.
+    fn may_narrow(&self, now: Instant) -> bool {
+        self.claimed == *self.terms.members()
+            && (self.contacts.len() == 1 || self.holding(now) >= self.majority())
+    }
+
+    /// What a claim would now ask of the record of the arbiter with this index.
+    fn to_ask(&self, now: Instant, index: usize) -> Asked {
+        let standing = &self.terms.standing;
+        let narrows = standing.wants_narrowing(index) && self.may_narrow(now);
+        Asked {
+            proof: standing.proof_for(index),
+            term: narrows.then(|| self.terms.count()),
+        }
+    }
+
+    fn has_new_request(&self, now: Instant) -> bool {
+        self.contacts.iter().enumerate().any(|(index, contact)| {
+            let Asked { proof, term } = self.to_ask(now, index);
+            proof.is_some() && proof != contact.asked.proof
+                || term.is_some() && term != contact.asked.term
+        })
     }
 
     /// The old claim is repeated quickly from one round trip before a new one may be due. So a
@@ -245,8 +298,8 @@ impl Arbiters {
         }
     }
 
-    /// Sends the claim to all arbiters, and schedules the next one: soon while a new claim lacks a
-    /// majority, so that a lost packet hardly delays failover, and otherwise at the renewal
+    /// Sends the claim to all arbiters, and schedules the next one: soon while a new claim or request
+    /// lacks a majority, so that a lost packet hardly delays failover, and otherwise at the renewal
     /// interval.
     fn send(&mut self, now: Instant, out: &mut Outbox) {
         let since = self.claimed_since;
@@ -263,23 +316,37 @@ impl Arbiters {
                 .is_some_and(|answer| answer.sent_at >= since && is_done(answer))
         };
         let is_decided = self.contacts.iter().filter(has_ruled).count() >= self.majority();
-        let interval = if is_decided || now.since(since) > SILENCE {
-            RENEW
-        } else {
-            RETRY
-        };
-        for contact in &mut self.contacts {
-            contact.send(now, &self.claimed, &self.wanted, out);
+        for index in 0..self.contacts.len() {
+            self.send_to(now, index, out);
             // Capped, so that a pause of this daemon does not make the arbiter look silent.
-            contact.unanswered += now.since(self.sent_at).min(RENEW);
+            self.contacts[index].unanswered += now.since(self.sent_at).min(RENEW);
         }
+        let is_content = |contact: &&Contact| contact.asked == Asked::default();
+        let is_asking = self.contacts.iter().filter(is_content).count() < self.majority();
+        let is_urgent = !is_decided && now.since(since) <= SILENCE
+            || is_asking && now.since(self.asked_since) <= SILENCE;
+        let interval = if is_urgent { RETRY } else { RENEW };
         self.sent_at = now;
         self.send_at = now + interval;
     }
 
+    /// Sends the claim to the arbiter with this index.
+    fn send_to(&mut self, now: Instant, index: usize, out: &mut Outbox) {
+        let asked = self.to_ask(now, index);
+        let contact = &mut self.contacts[index];
+        contact.asked = asked;
+        if contact.credential.key().is_some() {
+            let mut claim = contact.claimant.claim(now, &self.claimed);
+            let standing = &mut self.terms.standing;
+            claim.request = standing.request(index, claim.sent_at, asked.term.is_some());
+            contact.send(&claim, &self.wanted, out);
+        }
+    }
+
     /// Handles a datagram that may be an answer, for this node or for a member.
     pub(crate) fn handle_datagram(&mut self, now: Instant, datagram: &[u8], out: &mut Outbox) {
-        for contact in &mut self.contacts {
+        for index in 0..self.contacts.len() {
+            let contact = &mut self.contacts[index];
             let key = contact.credential.key();
             let Some(answer) = key.and_then(|key| Answer::open(key, datagram)) else {
                 continue;
@@ -290,9 +357,7 @@ impl Arbiters {
                     contact.answered = answer.sent_at;
                     contact.unanswered = Duration::ZERO;
                 }
-                if contact.handle_answer(now, &answer) {
-                    contact.send(now, &self.claimed, &self.wanted, out);
-                }
+                self.handle_answer(now, index, &answer, out);
             } else if answer.to.node != self.this.node && self.wanted.contains(&answer.to.node) {
                 // It answers a claim that this node has relayed for a member of its side.
                 relay::send(answer.to.node, datagram, out);
@@ -303,7 +368,8 @@ impl Arbiters {
     /// Handles a member's claim that this node is asked to [`relay`], or an answer that a member
     /// has relayed.
     pub(crate) fn handle_relayed(&mut self, now: Instant, datagram: &[u8], out: &mut Outbox) {
-        for contact in &mut self.contacts {
+        for index in 0..self.contacts.len() {
+            let contact = &self.contacts[index];
             let Some(key) = contact.credential.key() else {
                 continue;
             };
@@ -314,11 +380,42 @@ impl Arbiters {
                 }
             } else if let Some(answer) = Answer::open(key, datagram)
                 && answer.to == self.this
-                && contact.handle_answer(now, &answer)
             {
-                contact.send(now, &self.claimed, &self.wanted, out);
+                self.handle_answer(now, index, &answer, out);
             }
         }
+    }
+
+    fn handle_answer(&mut self, now: Instant, index: usize, answer: &Answer, out: &mut Outbox) {
+        let standing = &mut self.terms.standing;
+        standing.handle_answer(index, answer.sent_at, &answer.record);
+        if self.contacts[index].handle_answer(now, answer) {
+            self.send_to(now, index, out);
+        }
+    }
+
+    /// Whether the application's half with this number may work. `None`: that is open, and too few
+    /// arbiters answer.
+    pub(crate) fn half_permission(&self, now: Instant, number: u64) -> Option<Permission> {
+        let permission = self.terms.half_permission(number);
+        (permission != Permission::Open || self.is_alive(now)).then_some(permission)
+    }
+
+    /// Why the records keep the vote from the installed ring. `None` also while another partition
+    /// has it, because then nobody should wait or force.
+    pub(crate) fn obstacle(&self, now: Instant) -> Option<RecordObstacle> {
+        let members = self.terms.members();
+        let has_ruled = |contact: &&Contact| {
+            let latest = contact.claimant.latest();
+            latest.is_some_and(|it| it.sent_at >= self.claimed_since && it.ruling != Ruling::Stale)
+        };
+        let is_judged = !members.is_empty()
+            && self.claimed == *members
+            && self.contacts.iter().filter(has_ruled).count() >= self.majority();
+        if !is_judged || !self.is_alive(now) || self.have_rival(now) {
+            return None;
+        }
+        self.terms.standing.obstacle(members)
     }
 
     /// Until when the grants rule out quorum in another partition, provided that the claimed side
@@ -376,7 +473,7 @@ impl Arbiters {
     fn has_own_path(&self, now: Instant) -> bool {
         self.contacts
             .iter()
-            .filter(|contact| answers(contact.status(now)))
+            .filter(|contact| contact.status(now).answers())
             .count()
             >= self.majority()
     }
@@ -399,7 +496,12 @@ impl Arbiters {
         let describe = |contact: &Contact| api::Arbiter {
             addresses: contact.addresses.clone(),
             status: contact.status(now),
-            round_trip_ms: answers(contact.status(now)).then(|| milliseconds(contact.round_trip)),
+            round_trip_ms: contact
+                .status(now)
+                .answers()
+                .then(|| milliseconds(contact.round_trip)),
+            current: contact.current(),
+            record_lost_ms: contact.record_lost_at.map(|at| milliseconds(now.since(at))),
         };
         self.contacts.iter().map(describe).collect()
     }
@@ -427,15 +529,17 @@ impl Contact {
             twin_at: None,
             duplicate_until: Instant::ZERO,
             reported: ArbiterStatus::Unknown,
+            asked: Asked::default(),
+            empty_since: None,
+            record_lost_at: None,
         }
     }
 
-    /// Claims `side`. If the last claim has no answer yet, the other `members` relay this one.
-    fn send(&mut self, now: Instant, side: &Side, members: &Side, out: &mut Outbox) {
+    /// If the last claim has no answer yet, the other `members` relay this one.
+    fn send(&mut self, claim: &Claim, members: &Side, out: &mut Outbox) {
         let Some(key) = self.credential.key() else {
             return;
         };
-        let claim = self.claimant.claim(now, side);
         let datagram = claim.seal(key);
         self.transmit(&datagram, out);
         if self.unanswered.is_zero() {
@@ -473,13 +577,39 @@ impl Contact {
         {
             self.duplicate_until = now + 2 * LEASE;
         }
+        let had_record = self.record().is_some_and(|it| !it.current.is_empty());
         if !self.claimant.handle_answer(now, answer) {
             return false;
+        }
+        let is_empty = answer.record.current.is_empty();
+        self.empty_since = is_empty.then(|| self.empty_since.unwrap_or(now));
+        if had_record && is_empty {
+            self.record_lost_at = Some(now);
         }
         self.heard_at = Some(now);
         self.round_trip = now.since(answer.sent_at);
         // With two machines, each refuses the other's cookie.
         answer.ruling == Ruling::Stale && now >= self.duplicate_until
+    }
+
+    fn record(&self) -> Option<&RecordState> {
+        self.claimant.latest().map(|answer| &answer.record)
+    }
+
+    fn current(&self) -> Vec<u32> {
+        let nodes = self.record().into_iter().flat_map(|it| &it.current);
+        nodes.map(|node| node.get()).collect()
+    }
+
+    fn lists_this_node(&self) -> bool {
+        let latest = self.claimant.latest();
+        latest.is_some_and(|answer| answer.record.current.contains(&answer.to.node))
+    }
+
+    /// Whether its record is empty, unless it is a new arbiter that the nodes are about to fill.
+    fn lacks_record(&self, now: Instant) -> bool {
+        let is_news = |since| self.record_lost_at.is_some() || now.since(since) > SILENCE;
+        self.empty_since.is_some_and(is_news)
     }
 
     fn grant(&self, now: Instant) -> Option<&Grant> {
@@ -495,9 +625,13 @@ impl Contact {
             _ if self.credential.key().is_none() => ArbiterStatus::NoSecret,
             _ if now < self.duplicate_until => ArbiterStatus::Duplicate,
             _ if self.unanswered > SILENCE => ArbiterStatus::Silent,
-            _ if self.claimant.holds(now) => ArbiterStatus::Votes,
+            _ if self.record().is_some_and(|it| it.cannot_store) => ArbiterStatus::CannotStore,
+            _ if self.lacks_record(now) => ArbiterStatus::NoRecord,
+            _ if self.claimant.holds(now) && self.lists_this_node() => ArbiterStatus::Votes,
+            _ if self.claimant.holds(now) => ArbiterStatus::Behind,
             None => ArbiterStatus::Unknown,
             Some(Ruling::Taken) => ArbiterStatus::Taken,
+            Some(Ruling::Outdated) if self.empty_since.is_none() => ArbiterStatus::Outdated,
             Some(Ruling::Starting) => ArbiterStatus::Starting,
             Some(_) => ArbiterStatus::Idle,
         }
@@ -519,20 +653,14 @@ impl Contact {
         let before = std::mem::replace(&mut self.reported, status);
         let arbiter = *self.addresses.first()?;
         // A change between two usable states, such as a vote for another side, is no event.
-        (status != before && !(answers(status) && answers(before))).then_some(match status.loss() {
-            Some(cause) => NodeEvent::ArbiterLost { arbiter, cause },
+        let is_news = status.loss() != before.loss() || before == ArbiterStatus::Unknown;
+        is_news.then(|| match status.loss() {
+            Some(cause) => NodeEvent::ArbiterLost {
+                arbiter,
+                cause,
+                current: self.current(),
+            },
             None => NodeEvent::ArbiterAnswers { arbiter },
         })
     }
-}
-
-/// Whether an arbiter with this status is reachable and usable, whichever side it votes for.
-fn answers(status: ArbiterStatus) -> bool {
-    !matches!(
-        status,
-        ArbiterStatus::Silent
-            | ArbiterStatus::Duplicate
-            | ArbiterStatus::NoSecret
-            | ArbiterStatus::Unknown
-    )
 }

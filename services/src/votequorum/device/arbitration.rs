@@ -13,13 +13,21 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use protocol::{Instant, Member, NodeId, arbiter::Side, ring::RollCallPromise};
+use protocol::{
+    Instant, Member, NodeId, RingId,
+    arbiter::{Permission, Side},
+    mutant,
+    ring::RollCallPromise,
+};
 use votes::{
     NodeVotes, Tally, VoteState,
     lease::{QuorumLease, RingWatch},
 };
 
-use super::arbiters::{Arbiters, Turn};
+use super::{
+    arbiters::{Arbiters, Turn},
+    terms::Replica,
+};
 use crate::node::{outbox::Outbox, settings::ArbiterList};
 
 /// This node's dealings with the arbiters.
@@ -36,6 +44,18 @@ pub(crate) struct Arbitration {
     present: Option<Side>,
     /// Whether the claimed side has quorum with the arbiters.
     is_winning: bool,
+    /// Whether only the arbiters make the quorum of the installed ring exclusive. `None`: the votes
+    /// have changed since that was counted.
+    is_half: Option<bool>,
+    /// Whether this node had all history at the last watch.
+    is_caught_up: bool,
+}
+
+/// What the arbiters say for the installed ring.
+pub(super) struct ArbiterVote {
+    pub(super) casts: bool,
+    /// The verdict need not wait for more.
+    pub(super) is_final: bool,
 }
 
 /// A member of a ring with quorum respects this node's lease for a while. The default has expired.
@@ -62,8 +82,11 @@ pub(crate) struct Situation<'a> {
     pub(crate) node: &'a NodeVotes,
     pub(crate) lease: &'a QuorumLease,
     pub(crate) ring: RingWatch,
-    /// The votes are those of the installed ring.
-    pub(crate) is_current: bool,
+    /// The installed ring, if the votes are those of its members.
+    pub(crate) current: Option<RingId>,
+    /// The view of that ring is announced.
+    pub(crate) is_announced: bool,
+    pub(crate) replica: Replica<'a>,
     /// The members that clients were last told of.
     pub(crate) view: &'a [u32],
     /// No lost node can be running with quorum.
@@ -118,6 +141,8 @@ impl Arbitration {
             promises: promises.unwrap_or_default(),
             present: None,
             is_winning: false,
+            is_half: None,
+            is_caught_up: false,
         })
     }
 
@@ -135,6 +160,40 @@ impl Arbitration {
         let is_member = |node: u32| votes.member(node).is_some();
         self.promises.retain(|node, _| is_member(node.get()));
         self.arbiters.vote_until(now, is_member)
+    }
+
+    /// What this node tells the members of the installed ring, whose `votes` these are.
+    pub(super) fn vote(
+        &mut self,
+        now: Instant,
+        votes: &VoteState,
+        lease: &QuorumLease,
+    ) -> ArbiterVote {
+        let arbiters = &self.arbiters;
+        let is_half = *self
+            .is_half
+            .get_or_insert_with(|| votes.tally().needs_arbiters());
+        let has_grant = now < arbiters.vote_until(now, |node| votes.member(node).is_some());
+        let mut permission = arbiters.terms.ring_permission();
+        if mutant!(RingNeedsNoRecord) {
+            permission = Permission::Given;
+        }
+        // For a half, the grant alone only keeps the lease for the old view alive. So a stall that
+        // ends before there is a new ring outdates nobody.
+        let is_decided = has_grant && (!is_half || permission == Permission::Given);
+        // In a larger ring, the vote says that this node could go on without the others. pcs, a
+        // rolling restart and the rule for pmxcfs rely on that.
+        let is_usable = is_half || arbiters.terms.standing.could_take_over();
+        ArbiterVote {
+            casts: is_decided && is_usable && arbiters.shows_grant(now),
+            // The verdict waits only while there is a lease that the vote could save.
+            is_final: is_decided || permission == Permission::Refused || !lease.is_valid(now),
+        }
+    }
+
+    /// Whether this node has to send a message around the ring, to become current.
+    pub(super) fn wants_round(&self) -> bool {
+        self.is_caught_up && self.arbiters.terms.standing.wants_round()
     }
 
     /// Chooses the side and sends claims. Returns until when the grants protect the lease.
@@ -170,9 +229,16 @@ impl Arbitration {
         // The votes of an ended ring still count if its lease can be renewed: a grant has to do
         // that while the next ring forms.
         if let Some(votes) = votes
-            && (situation.is_current || lease.is_backed())
+            && (situation.current.is_some() || lease.is_backed())
         {
             self.choose_side(now, situation, votes);
+        }
+        let terms = &mut self.arbiters.terms;
+        terms.follow(situation.current.zip(votes), situation.replica.half);
+        self.is_caught_up =
+            situation.is_announced && lease.is_valid(now) && situation.replica.is_caught_up;
+        if self.is_caught_up {
+            terms.standing.note_caught_up();
         }
         // An arbiter's answer must have arrived after the fault, to show that this node still
         // receives. In an idle ring, the fault comes up to two hold times after the last promise.
@@ -234,7 +300,7 @@ impl Arbitration {
             && side.len() < situation.view.len();
         // This node has joined members that have the vote. The verdict shows that only for the
         // installed ring, and for the side of all its members.
-        let is_granted = situation.is_current
+        let is_granted = situation.current.is_some()
             && votes.verdict().is_quorate()
             && side.len() == votes.members().len();
         // The side that asks first gets the vote. So these delays decide who wins, but safety does

@@ -5,7 +5,7 @@ use std::{
     fs,
     io::Write as _,
     net::SocketAddr,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Command, Stdio},
     time::Duration,
 };
@@ -13,7 +13,7 @@ use std::{
 use crate::{
     Cluster, Flavour, HANG, Namespace, Network, NodeNumber, Process, Spec, Watch, Watched,
     cluster::host,
-    eventually, now_ns,
+    compile, eventually, now_ns,
     qdevice::{Qdevice, Qnetd},
     sandbox::{program, run},
 };
@@ -24,6 +24,8 @@ pub struct Arbiter {
     address: SocketAddr,
     directory: PathBuf,
     process: Option<Process>,
+    /// A library that the service loads first.
+    preload: Option<PathBuf>,
 }
 
 impl Arbiter {
@@ -48,9 +50,16 @@ impl Arbiter {
             address,
             directory,
             process: None,
+            preload: None,
         };
         arbiter.restart(network);
         arbiter
+    }
+
+    /// Its state directory.
+    #[must_use]
+    pub fn directory(&self) -> &Path {
+        &self.directory
     }
 
     /// Its address and port.
@@ -105,6 +114,7 @@ impl Arbiter {
             .arg(program("corosync-arbiter"))
             .args(["serve", "--state-dir"])
             .arg(&self.directory);
+        command.envs(self.preload.iter().map(|library| ("LD_PRELOAD", library)));
         if self.address.port() != PORT {
             command.arg(format!("--listen=0.0.0.0:{}", self.address.port()));
         }
@@ -154,6 +164,8 @@ pub enum Tiebreaker {
     Arbiter,
     /// An arbiter with 200 ms of delay and 10 % loss in each direction.
     DistantArbiter,
+    /// An arbiter whose disk takes 200 ms to sync.
+    SlowArbiter,
     /// corosync-qdevice.
     Qdevice,
     /// corosync-qdevice with a `corosync.conf`, which has these additional lines for the device.
@@ -238,7 +250,9 @@ impl Pair {
                 ),
                 ..Spec::default()
             }),
-            Tiebreaker::Arbiter | Tiebreaker::DistantArbiter => Self::start(""),
+            Tiebreaker::Arbiter | Tiebreaker::DistantArbiter | Tiebreaker::SlowArbiter => {
+                Self::start("")
+            }
         };
         let (cluster, network) = (&pair.cluster, pair.cluster.network());
         if let Tiebreaker::Qdevice | Tiebreaker::QdeviceConf(..) = tiebreaker {
@@ -253,8 +267,12 @@ impl Pair {
                 network.delay(3, Duration::from_millis(200));
                 network.lose_of(3, 10);
             }
-            let arbiter =
+            let mut arbiter =
                 Arbiter::start_in(cluster, network.node(3), (Network::address(3), PORT).into());
+            if tiebreaker == Tiebreaker::SlowArbiter {
+                arbiter.preload = Some(compile("slow_sync", &["-shared", "-fPIC"]));
+                arbiter.restart(network.node(3));
+            }
             arbiter.add_to(cluster, &[]);
             pair.arbiter = Some(arbiter);
         }

@@ -7,6 +7,7 @@ mod cluster;
 pub(crate) mod damping;
 mod failover;
 mod quorum;
+pub(crate) mod record;
 mod start;
 mod static_arbiter;
 
@@ -17,6 +18,7 @@ pub(crate) fn tests() -> Vec<Test> {
         damping::tests(),
         failover::tests(),
         quorum::tests(),
+        record::tests(),
         start::tests(),
         static_arbiter::tests(),
     ]

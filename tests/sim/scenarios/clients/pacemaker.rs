@@ -5,7 +5,7 @@ mod plans;
 use std::{env, panic};
 
 use histories::SearchTally;
-use sim::pacemaker::{Excuse, Round};
+use sim::pacemaker::Round;
 
 #[test]
 fn a_cut_ends_just_after_the_eviction() {
@@ -86,13 +86,19 @@ fn crashes_of_pacemakers_daemons_make_no_node_exit() {
     }
 }
 
-/// The limit of the guarantee: the arbiter's vote goes to node 2, to node 1, and back.
+/// If the arbiter's vote went to node 2, to node 1 and back, the turn of node 1 would end its sbd's
+/// countdown, but not the wait of node 2.
 #[test]
-fn quorum_in_turn_ends_the_countdown_but_not_the_wait() {
+fn ports_that_fail_in_turn_give_a_pair_no_second_writer() {
     const PAIR_WITH_LONG_SBD: u64 = 11;
     let faults = "isolate:1:12:0 isolate:2:12:12 isolate:1:40:24";
-    let result = Round::with_faults(PAIR_WITH_LONG_SBD, faults).play();
-    assert_eq!(result.map(|it| it.excuse), Ok(Some(Excuse::QuorumInTurn)));
+    let round = Round::with_faults(PAIR_WITH_LONG_SBD, faults);
+    let result = round.play().expect("one writer");
+    assert_eq!(result.excuse, None);
+    assert!(
+        result.evictions > 0 && result.lost.contains(&0),
+        "{result:?}"
+    );
 }
 
 /// `FROM` and `SEEDS` choose the rounds, and `FAULTS` replaces their faults.

@@ -96,6 +96,41 @@ fn the_database_with_more_writes_wins_even_if_they_have_failed() {
 }
 
 #[test]
+fn an_arbiter_lets_no_pair_write_in_turn_by_reboots() {
+    plans::only_the_first_node_writes_alone(TURNS_BY_REBOOTS);
+}
+
+#[test]
+fn an_arbiter_lets_no_pair_write_in_turn_by_ports() {
+    plans::only_the_first_node_writes_alone("isolate:2:15:0 isolate:1:30:15");
+}
+
+#[test]
+fn an_arbiter_lets_no_pair_write_in_turn_by_restarts_of_pmxcfs() {
+    plans::the_pmxcfs_of_a_pair_restart_in_turn();
+}
+
+/// The daemon of node 2 is back in the ring when node 1 fails, but its pmxcfs is not in the group.
+#[test]
+fn an_arbiter_gives_no_turn_to_a_node_that_has_only_merged() {
+    plans::only_the_first_node_writes_alone("power:2:15:0 kill:2:10:12 power:1:40:20");
+}
+
+#[test]
+fn an_arbiter_gives_no_turn_to_a_node_that_has_not_synchronised() {
+    plans::a_node_fails_before_it_has_updated_its_peer();
+}
+
+/// The limit of the promise.
+#[test]
+fn corosync_qdevice_lets_a_pair_write_in_turn() {
+    let result = plans::steady(plans::QDEVICE, TURNS_BY_REBOOTS).play();
+    assert_eq!(result.map(|it| it.excuse), Ok(Some(Excuse::QuorumInTurn)));
+}
+
+const TURNS_BY_REBOOTS: &str = "power:2:30:0 power:1:40:15";
+
+#[test]
 fn a_hung_state_directory_delays_no_write() {
     let faults = "kill:3:4:0 cut:3:0.01:30";
     let hung = format!("{faults} state:1:30.01:0 state:2:30.01:0 state:3:30.01:0");

@@ -181,7 +181,7 @@ fn the_survivor_of_a_pair_with_an_arbiter_serves_also_after_its_restart() {
 }
 
 #[test]
-fn a_node_that_has_missed_the_survivors_tokens_says_so() {
+fn a_node_that_has_missed_the_survivors_tokens_has_no_quorum() {
     let mut run = busy(Shape::Arbiter, 2);
     run.world.power_off(0);
     assert_eq!(progress(&mut run), [false, true]);
@@ -189,8 +189,21 @@ fn a_node_that_has_missed_the_survivors_tokens_says_so() {
     run.world.set_powered(0, true);
     run.world.start(0);
     assert_eq!(progress(&mut run), [false, false]);
-    assert!(run.world.is_quorate("a") && run.obstacle(0).contains("higher fencing tokens"));
+    assert!(!run.world.is_quorate("a"));
     assert_eq!(run.check_recovery().and(run.check_histories()), Ok(()));
+}
+
+#[test]
+fn a_current_node_serves_when_it_returns_alone_after_a_total_power_loss() {
+    for survivor in [0, 1] {
+        let mut run = busy(Shape::Arbiter, 2);
+        run.world.power_off(0);
+        run.world.power_off(1);
+        run.world.set_powered(survivor, true);
+        run.world.start(survivor);
+        assert!(progress(&mut run)[survivor], "{}", run.obstacle(survivor));
+        assert_eq!(run.check_recovery().and(run.check_histories()), Ok(()));
+    }
 }
 
 #[test]

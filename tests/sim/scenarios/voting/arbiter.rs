@@ -251,7 +251,8 @@ fn a_survivor_keeps_quorum_while_the_arbiter_restarts_and_loses_it_when_the_arbi
     world.start_arbiter(0);
     keeps_its_view(&mut world, "a", seconds(12));
     cut_arbiter(&mut world, 0, 0);
-    world.run_until_quorate(&["b"], seconds(7));
+    world.run_for(seconds(20));
+    assert!(!world.is_quorate("a") && !world.is_quorate("b"));
     world.check_invariants();
 }
 
@@ -333,26 +334,6 @@ fn a_member_without_a_grant_names_that_as_the_reason() {
     let state = executive.inspect().state(node.clock.local(world.now()));
     let reason = state.quorum.and_then(|it| it.reason).expect("a verdict");
     assert!(reason.contains("the arbiters do not vote"), "{reason}");
-}
-
-/// Node a has promised leases to b and c, which do not reach each other. It restarts, and merges
-/// with b.
-#[test]
-fn a_restarted_node_waits_for_a_lease_that_only_its_last_incarnation_knew() {
-    arbitration::run(Seed {
-        value: 1_299,
-        ..seed!()
-    });
-}
-
-/// A ring with a poor link has long leases. The next ring has short ones, waits for a lost node,
-/// and is cut meanwhile.
-#[test]
-fn a_long_lease_does_not_outlive_the_ring_that_knew_its_length() {
-    arbitration::run(Seed {
-        value: 2_859,
-        ..seed!()
-    });
 }
 
 /// `FROM` and `SEEDS` choose the runs.

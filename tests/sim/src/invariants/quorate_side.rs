@@ -61,6 +61,20 @@ pub fn check(told: &[Told<'_>]) -> Result<(), String> {
     Ok(())
 }
 
+/// The name of the property that arbiters add.
+pub const SUCCESSION: &str = "no quorum in turn";
+
+/// Fails if the `next` view with quorum has none of the members of the `last` one.
+pub fn check_succession(last: &[u32], next: &Told<'_>) -> Result<(), String> {
+    if next.members.iter().any(|member| last.contains(member)) {
+        return Ok(());
+    }
+    Err(format!(
+        "{} has quorum with {:?}, after {last:?} had it",
+        next.node, next.members
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

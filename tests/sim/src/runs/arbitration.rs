@@ -1,6 +1,7 @@
 //! Clusters with arbiters, and a randomised run for them.
 //!
-//! The invariant *one quorate side* is checked after every turn. At the end, all faults stop and
+//! The invariants *one quorate side* and *no quorum in turn* are checked after every turn. Disks of
+//! nodes and arbiters hang, are slow or fail, and arbiters lose their records. At the end, all faults stop and
 //! the nodes are split once more: exactly the preferred half must then go on, without a gap.
 
 use std::time::Duration;
@@ -10,7 +11,8 @@ use ipc::message::{Request, cfg};
 use crate::{
     history::End,
     network::Quality,
-    world::{ArbiterMachines, Options, Seed, Timing, World},
+    schedule::Action,
+    world::{ArbiterDisk, ArbiterMachines, Options, Seed, Timing, World},
 };
 
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
@@ -106,6 +108,7 @@ pub fn run(seed: Seed) {
             .for_each(|device| device.votes = Some(2));
     }
     let mut world = cluster(seed, nodes, options);
+    world.arbiters.last_quorate = Some(vec![1]);
     let mut dice = world.dice();
     for _ in 0..14 {
         let (node, other, arbiter) = (
@@ -119,7 +122,7 @@ pub fn run(seed: Seed) {
             arbiter
         };
         let is_up = world.nodes()[node].executive.is_some();
-        match dice.index(16) {
+        match dice.index(20) {
             0..=2 => {
                 let (left, right): (Vec<_>, Vec<_>) = NAMES[..nodes]
                     .iter()
@@ -159,6 +162,22 @@ pub fn run(seed: Seed) {
                     world.operate(NAMES[node], Request::Cfg(cfg::Request::ReloadConfig));
                 }
             }
+            14 => world.hang_disk(NAMES[node]),
+            15 => world.apply(Action::DiskTakes {
+                node,
+                least: Duration::from_millis(50),
+                most: Duration::from_secs(2),
+            }),
+            16 => {
+                let disk = &mut world.arbiters.disks[arbiter];
+                disk.delay = Duration::from_millis([0, 200, 3_000, 9_000][dice.index(4)]);
+                disk.fails = dice.chance(250);
+            }
+            17 => {
+                world.stop_arbiter(arbiter);
+                world.arbiters.disks[arbiter] = ArbiterDisk::default();
+                world.start_arbiter(arbiter);
+            }
             _ => {
                 world.set_powered(node, dice.chance(500));
                 world.stop(node, End::Crashed);
@@ -172,9 +191,14 @@ pub fn run(seed: Seed) {
     }
     world.check_invariants();
 
+    world.fix_disks();
     world.end_faults();
     world.heal();
     world.arbiters.network.heal(Quality::default());
+    for disk in &mut world.arbiters.disks {
+        disk.delay = Duration::ZERO;
+        disk.fails = false;
+    }
     (0..ArbiterMachines::COUNT).for_each(|arbiter| world.start_arbiter(arbiter));
     // The last fault may be about to break the ring. A node that it evicts would miss the reload.
     world.run_for(scaled(2_000));

@@ -208,7 +208,7 @@ impl Round {
         if self.has_single_fault() {
             return None;
         }
-        if fork.is_of_turns() {
+        if self.has_qdevice() && fork.is_of_turns() {
             return Some(Excuse::QuorumInTurn);
         }
         let have_failed_writes_won = fork.ledger.have_failed_writes_won(kept);

@@ -508,8 +508,8 @@ impl Run {
         obstacle.map(|error| error.message).unwrap_or_default()
     }
 
-    /// Each client whose node keeps quorum gets its lock. The exception is half of a cluster, if the
-    /// other half may have served without it, and if the error names the way out.
+    /// Each client whose node keeps quorum gets its lock. The exception is one node with `two_node`,
+    /// if the other may have served without it, and if the error names the way out.
     fn check_progress_with_quorum(&mut self) -> Result<(), String> {
         let before = self.grants();
         let mut awaited: Vec<usize> = (0..before.len()).collect();
@@ -517,7 +517,7 @@ impl Run {
             awaited.retain(|&index| {
                 let node = self.processes[index].node;
                 let view = self.world.nodes()[node].quorate_view.as_ref();
-                let is_half = matches!(self.shape, Shape::TwoNode | Shape::Arbiter)
+                let is_half = self.shape == Shape::TwoNode
                     && view
                         .is_some_and(|(_, members)| 2 * members.len() == self.world.nodes().len());
                 let is_excused = is_half && self.obstacle(node).contains("quorum force");

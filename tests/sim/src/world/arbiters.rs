@@ -1,9 +1,12 @@
-//! Simulated arbiters: the real [`Grants`], each with a clock of its own, behind a network of their
-//! own.
+//! Simulated arbiters: the real [`Grants`], each with a clock and a disk of its own, behind a network
+//! of their own.
 
-use std::{net::SocketAddr, rc::Rc, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, rc::Rc, time::Duration};
 
-use protocol::arbiter::{ArbiterKey, ArbiterSecret, ArbiterSettings, Claim, Grants, PORT};
+use protocol::{
+    Instant, Member,
+    arbiter::{Answer, ArbiterKey, ArbiterSecret, ArbiterSettings, Claim, Grants, PORT, Side},
+};
 
 use super::{Event, World};
 use crate::{
@@ -18,8 +21,36 @@ use crate::{
 pub struct ArbiterMachines {
     /// Its ends are the indexes of nodes, and [`Self::end`].
     pub network: Network,
-    machines: Vec<(ArbiterKey, Clock, Option<Grants>)>,
+    /// Their disks.
+    pub disks: [ArbiterDisk; Self::COUNT],
+    /// The members of the last view with quorum. Unless it is `None`, the next one must have one of
+    /// them. Force breaks that.
+    pub last_quorate: Option<Vec<u32>>,
+    machines: Vec<Machine>,
     rng: Rng,
+}
+
+/// The state directory of an arbiter.
+#[derive(Clone, Debug, Default)]
+pub struct ArbiterDisk {
+    /// The current nodes in the stored record.
+    pub record: Side,
+    /// How long a write takes.
+    pub delay: Duration,
+    /// Whether writes end with an error.
+    pub fails: bool,
+}
+
+#[derive(Debug)]
+struct Machine {
+    key: ArbiterKey,
+    clock: Clock,
+    /// `None` while it is stopped.
+    grants: Option<Grants>,
+    /// The write that is under way, and when it ends.
+    writing: Option<(Instant, Side)>,
+    /// The nodes from which the claimants' last claims have come.
+    paths: BTreeMap<Member, usize>,
 }
 
 impl ArbiterMachines {
@@ -30,6 +61,8 @@ impl ArbiterMachines {
         let mut rng = Rng::new(seed.rotate_left(17));
         Self {
             network: Network::new(rng.fork(), Quality::default()),
+            disks: Default::default(),
+            last_quorate: None,
             machines: Vec::new(),
             rng,
         }
@@ -70,15 +103,50 @@ impl World {
                 offset: Duration::from_nanos(rng.below(1 << 50)),
                 drift,
             };
-            machines.push((key(machines.len()), clock, None));
+            machines.push(Machine {
+                key: key(machines.len()),
+                clock,
+                grants: None,
+                writing: None,
+                paths: BTreeMap::new(),
+            });
         }
-        let (_, clock, grants) = &mut machines[arbiter];
-        *grants = Some(Grants::new(rng.next(), clock.local(self.now)));
+        self.stop_arbiter(arbiter);
+        let ArbiterMachines {
+            machines,
+            disks,
+            rng,
+            ..
+        } = &mut self.arbiters;
+        let machine = &mut machines[arbiter];
+        let record = disks[arbiter].record.clone();
+        machine.grants = Some(Grants::new(
+            rng.next(),
+            machine.clock.local(self.now),
+            record,
+        ));
     }
 
-    /// Stops an arbiter that was started.
+    /// Stops an arbiter that was started. A write that is under way may or may not reach its disk.
     pub fn stop_arbiter(&mut self, arbiter: usize) {
-        self.arbiters.machines[arbiter].2 = None;
+        let ArbiterMachines {
+            machines,
+            disks,
+            rng,
+            ..
+        } = &mut self.arbiters;
+        machines[arbiter].grants = None;
+        if let Some((_, record)) = machines[arbiter].writing.take()
+            && rng.chance(500)
+        {
+            disks[arbiter].record = record;
+        }
+    }
+
+    /// The nodes in an arbiter's stored record, by their ids.
+    pub fn stored_current(&self, arbiter: usize) -> Vec<u32> {
+        let record = &self.arbiters.disks[arbiter].record;
+        record.iter().map(|node| node.get()).collect()
     }
 
     pub(super) fn send_claim(&mut self, node: usize, to: SocketAddr, datagram: &[u8]) {
@@ -104,12 +172,48 @@ impl World {
     }
 
     pub(super) fn on_claim(&mut self, node: usize, arbiter: usize, datagram: &[u8]) {
-        let Some((key, clock, Some(grants))) = self.arbiters.machines.get_mut(arbiter) else {
+        let Some(machine) = self.arbiters.machines.get_mut(arbiter) else {
             return;
         };
-        let answer = Claim::open(key, datagram)
-            .and_then(|claim| grants.decide(clock.local(self.now), &claim));
-        let Some(answer) = answer else { return };
+        let now = machine.clock.local(self.now);
+        let claim = Claim::open(&machine.key, datagram);
+        let answer = claim.and_then(|claim| machine.grants.as_mut()?.decide(now, &claim));
+        if let Some(answer) = answer {
+            machine.paths.insert(answer.to, node);
+            self.send_answer(arbiter, &answer);
+        }
+        self.on_arbiter_disk(arbiter);
+    }
+
+    /// Ends the write whose time is over, and begins the one that is due. The claims come often enough
+    /// to stand in for a timer.
+    pub(super) fn on_arbiter_disk(&mut self, arbiter: usize) {
+        let machine = &mut self.arbiters.machines[arbiter];
+        let disk = &mut self.arbiters.disks[arbiter];
+        let Some(grants) = &mut machine.grants else {
+            return;
+        };
+        let now = machine.clock.local(self.now);
+        let mut answers = Vec::new();
+        if let Some((_, record)) = machine.writing.take_if(|(end, _)| *end <= self.now) {
+            if !disk.fails {
+                disk.record = record;
+            }
+            answers = grants.end_write(now, !disk.fails);
+        }
+        if grants.record().write_due().is_some_and(|due| due <= now) {
+            let end = self.now + disk.delay;
+            machine.writing = Some((end, grants.begin_write()));
+            self.schedule(end, Event::ArbiterDisk { arbiter });
+        }
+        for answer in answers {
+            self.send_answer(arbiter, &answer);
+        }
+    }
+
+    fn send_answer(&mut self, arbiter: usize, answer: &Answer) {
+        let Machine { key, paths, .. } = &self.arbiters.machines[arbiter];
+        let node = paths[&answer.to];
         let (datagram, mut arrivals): (Rc<[u8]>, _) = (answer.seal(key).into(), Vec::new());
         self.arbiters.network.send(
             self.now,

@@ -94,6 +94,15 @@ impl World {
             return;
         }
         let told = self.told();
+        if let Some(last) = &self.arbiters.last_quorate
+            && let Some(next) = told.iter().max_by_key(|it| it.ring.seq)
+            && next.members != last
+        {
+            let checked = quorate_side::check_succession(last, next);
+            self.arbiters.last_quorate = Some(next.members.to_vec());
+            self.note(quorate_side::SUCCESSION, checked);
+            return self.check_quorum();
+        }
         // The usual case. This check runs after every turn, so it must be cheap.
         if told.windows(2).all(|pair| pair[0].ring == pair[1].ring) {
             return;

@@ -24,7 +24,7 @@ use crate::{
             doctor::wait_finding,
             history::{wait_incident, wait_metric},
         },
-        operations::nodes::{follow_on, run_script},
+        operations::nodes::run_script,
     },
 };
 use serde_json::Value;
@@ -264,10 +264,7 @@ fn a_new_cluster_key_neither_disables_the_arbiter_nor_depends_on_its_secret() {
     assert_eq!(secrets(), before);
     // Node 2 reads the secret from its own disk now.
     pair.fail_over(Fault::BootAlone, 2);
-
-    // Node 1 may have granted locks in the meantime.
-    let said = run_script(&pair.cluster, 2, "! corosyncctl lock -n job -- true 2>&1");
-    follow_on(&pair.cluster, 2, &said, &Remedy::ForceLocks);
+    // Both nodes were current, so node 1 has granted no lock that node 2 does not know of.
     run_script(&pair.cluster, 2, "timeout 60 corosyncctl lock job -- true");
 }
 
@@ -367,6 +364,11 @@ fn failover_is_measured_beside_corosync_qdevice() -> Outcome {
         (
             "arbiter, 200 ms and 10 % loss each way",
             Tiebreaker::DistantArbiter,
+            trials / 6,
+        ),
+        (
+            "arbiter, 200 ms to sync its disk",
+            Tiebreaker::SlowArbiter,
             trials / 6,
         ),
         ("corosync-qdevice", Tiebreaker::Qdevice, trials / 6),

@@ -17,7 +17,7 @@ use sim::{
 pub(crate) const THREE: u64 = 0;
 pub(crate) const FIVE: u64 = 2;
 pub(crate) const PAIR: u64 = 3;
-const QDEVICE: u64 = 19;
+pub(crate) const QDEVICE: u64 = 19;
 
 /// Plays a round in which no write may be lost, with or without an excuse. Returns the longest gap
 /// of each node, in whole seconds.
@@ -294,4 +294,22 @@ pub(crate) fn a_client_joins_again_after_its_leave() {
     );
     world.run_for(Duration::from_millis(10));
     assert_eq!(join(&mut world, client), CsError::Exist);
+}
+
+/// Both daemons stay in one ring.
+pub(crate) fn the_pmxcfs_of_a_pair_restart_in_turn() {
+    only_the_first_node_writes_alone("kill:2:12:0 kill:1:40:8");
+}
+
+/// The pmxcfs of node 2 is back in the group, but that of node 1 never sends it the database.
+pub(crate) fn a_node_fails_before_it_has_updated_its_peer() {
+    only_the_first_node_writes_alone("kill:2:10:0 hang:1:5:9.9 power:1:40:14");
+}
+
+/// Node 1 of a pair with an arbiter writes alone and fails. Node 2 returns without those writes.
+pub(crate) fn only_the_first_node_writes_alone(faults: &str) {
+    let result = steady(PAIR, faults).play();
+    let result = result.unwrap_or_else(|story| panic!("{story}"));
+    assert_eq!(result.excuse, None);
+    assert_eq!(result.writing_halves, [[0]]);
 }

@@ -172,8 +172,8 @@ impl<'a> Cluster<'a> {
                     wait_began,
                     began: wait_began + 2 * watchdog,
                 };
-                let inside = overlap.excuse(&self.stacks.absences());
-                self.excuse = Some(eviction.excuse.or(inside).ok_or_else(story)?);
+                let excuse = overlap.excuse(&self.stacks.absences());
+                self.excuse = Some(excuse.ok_or_else(story)?);
             }
         }
         Ok(())

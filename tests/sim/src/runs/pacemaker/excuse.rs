@@ -8,8 +8,6 @@ use super::{stack::Child, stacks::StackId};
 /// Why a victim may still run when the wait for its reset is over.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Excuse {
-    /// After its eviction by one half, the victim had quorum in the other half.
-    QuorumInTurn,
     /// The victim's controller died before it had told sbd of the lost quorum, and was not back at
     /// the eviction.
     LateController,
@@ -20,7 +18,7 @@ pub enum Excuse {
 impl LimitedExcuse for Excuse {
     fn per_mille_max(self) -> u64 {
         match self {
-            Self::QuorumInTurn | Self::LateController => 10,
+            Self::LateController => 10,
             Self::LateFencer => 2,
         }
     }

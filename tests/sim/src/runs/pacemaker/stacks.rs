@@ -6,7 +6,6 @@ use std::time::Duration;
 use protocol::Instant;
 
 use super::{
-    Excuse,
     excuse::Absence,
     stack::{Stack, View},
 };
@@ -37,9 +36,6 @@ pub(super) struct Eviction {
     pub(super) witness: StackId,
     pub(super) at: Instant,
     ring: u64,
-    /// The members of the view that lacks the victim.
-    members: Vec<usize>,
-    pub(super) excuse: Option<Excuse>,
     /// When the witness' fencer has begun to wait for the reset.
     pub(super) wait_began: Option<Instant>,
 }
@@ -129,14 +125,6 @@ impl Stacks {
             }
             return;
         }
-        for eviction in self.evictions.iter_mut().filter(|it| it.victim == this) {
-            let is_other_half = 2 * view.members.len() == self.of_node.len()
-                && eviction.members.len() == view.members.len()
-                && eviction.members.iter().all(|it| !view.members.contains(it));
-            if is_other_half {
-                eviction.excuse = Some(Excuse::QuorumInTurn);
-            }
-        }
         // An eviction ends with the Pacemaker that waits for the reset.
         let is_known = |it: &&Eviction| {
             let witness = self.get(it.witness);
@@ -167,8 +155,6 @@ impl Stacks {
                     witness: this,
                     at: world.now(),
                     ring: view.ring,
-                    members: view.members.clone(),
-                    excuse: None,
                     wait_began: None,
                 });
             }

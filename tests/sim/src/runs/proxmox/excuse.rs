@@ -17,7 +17,7 @@ pub enum Excuse {
     QuorumLostFirst,
     /// A node has returned with more failed writes than the others had made since.
     FailedWritesWon,
-    /// Two halves had quorum in turn, with the vote of the device or the arbiter.
+    /// Two halves had quorum in turn, with the vote of corosync-qdevice.
     QuorumInTurn,
 }
 
@@ -26,7 +26,7 @@ impl LimitedExcuse for Excuse {
         match self {
             Self::NotStored => 10,
             Self::QuorumLostFirst | Self::FailedWritesWon => 4,
-            Self::QuorumInTurn => 50,
+            Self::QuorumInTurn => 30,
         }
     }
 }
