@@ -98,6 +98,10 @@ impl ClusterShape {
         }
     }
 
+    fn has_qdevice(self) -> bool {
+        matches!(self, Self::Qdevice | Self::Four)
+    }
+
     fn has_device(self) -> bool {
         self.nodes().is_multiple_of(2)
     }
@@ -182,6 +186,7 @@ impl WriteSearch {
         writes.sort_by_key(|write| write.end_ns);
         let history = RoundHistory {
             nodes: self.shape.nodes(),
+            has_qdevice: self.shape.has_qdevice(),
             groups: self.read_groups(writes.first().map_or(start_ns, |it| it.start_ns)),
             start_ns,
             faults,
@@ -191,6 +196,7 @@ impl WriteSearch {
         Ok(RoundReport {
             verdict: RoundVerdict::of(&history, &files.present, vanished),
             writes: history.writes.len(),
+            writing_halves: history.writing_halves(),
             downtime: history.downtime(),
             healthy_gap,
             recovery,
@@ -302,7 +308,7 @@ fn timeouts(bed: &Testbed, shape: ClusterShape) -> Vec<Duration> {
     let of_daemon @ [token, ..] = daemon_timeouts(&bed.machines);
     let mut timeouts = of_daemon.to_vec();
     timeouts.extend([PMXCFS_RECONNECT, PMXCFS_DISCONNECT]);
-    if matches!(shape, ClusterShape::Qdevice | ClusterShape::Four) {
+    if shape.has_qdevice() {
         timeouts.push(QDEVICE_TIMEOUT + token);
     }
     timeouts

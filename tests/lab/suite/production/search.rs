@@ -61,6 +61,7 @@ fn searches() -> Vec<Test> {
 fn aimed() -> Vec<Test> {
     system_tests![
         [MACHINES, DISKS] only_diskless_sbd_has_two_writers_after_quorum_in_turn,
+        [MACHINES, DISKS] an_arbiter_allows_no_second_writer_when_ports_fail_in_turn,
         [MACHINES, DISKS] a_common_pause_costs_no_node_under_diskless_sbd,
         [MACHINES, DISKS] a_common_pause_costs_no_node_under_sbd_with_a_disk,
         [MACHINES, DISKS] a_common_pause_costs_no_node_under_power_fencing,
@@ -131,7 +132,7 @@ fn random_faults_of_four_nodes_break_no_promise() {
     assert_kept(&["sbd four arbiter", "power four qdevice"].map(search));
 }
 
-/// The limit of the guarantee, and why the guide gives a pair a fence agent or an sbd disk.
+/// The limit of the guarantee, and why a pair with corosync-qdevice needs a fence agent or an sbd disk.
 fn only_diskless_sbd_has_two_writers_after_quorum_in_turn() {
     let round = "db:1 cut:1:12:0 cut:2:12:11.9 cut:1:40:23.8";
     let all = ["sbd qdevice", "sbd-disk qdevice", "power qdevice"].map(|it| play(it, &[round]));
@@ -145,6 +146,20 @@ fn only_diskless_sbd_has_two_writers_after_quorum_in_turn() {
     for PlayedRound { outcome, .. } in others {
         assert!(outcome.overlap.is_none(), "{outcome}");
     }
+}
+
+/// If node 1 got a turn, that would end its sbd's countdown, but not the wait of node 2.
+fn an_arbiter_allows_no_second_writer_when_ports_fail_in_turn() {
+    let series = play(
+        "sbd arbiter",
+        &["db:1 cut:1:12:0 cut:2:12:11.9 cut:1:40:23.8"],
+    );
+    let outcome = &series.played[0].outcome;
+    assert!(
+        outcome.overlap.is_none() && outcome.lost.contains(&1),
+        "{outcome}"
+    );
+    assert_kept(&[series]);
 }
 
 fn a_common_pause_costs_no_node_under_diskless_sbd() {

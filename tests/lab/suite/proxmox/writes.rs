@@ -24,7 +24,7 @@ pub(super) fn tests() -> Vec<Test> {
     if env::var_os("WRITES").is_some() {
         return system_tests![[MACHINES, DISKS] the_given_rounds_lose_no_write];
     }
-    system_tests![
+    let mut tests = system_tests![
         [MACHINES, DISKS] random_faults_of_three_nodes_lose_no_write,
         [MACHINES, DISKS] random_faults_with_four_nodes_and_a_qdevice_lose_no_write,
         [MACHINES, DISKS] random_faults_of_five_nodes_lose_no_write,
@@ -38,7 +38,11 @@ pub(super) fn tests() -> Vec<Test> {
         [MACHINES, DISKS] a_writer_that_is_cut_off_loses_no_write,
         [MACHINES] a_minority_of_five_nodes_undoes_no_lock,
         [MACHINES] pmxcfs_rejoins_after_a_stall_of_its_daemon,
-    ]
+    ];
+    if env::var_os("FULL").is_some() {
+        tests.extend(system_tests![[MACHINES, DISKS] an_arbiter_lets_no_pair_write_in_turn]);
+    }
+    tests
 }
 
 fn random_faults_of_three_nodes_lose_no_write() {
@@ -84,6 +88,30 @@ fn an_outdated_pmxcfs_never_writes_alone() {
         "restart:2:15:0 cut:3:12:6",
         "restart:1:10.5:0 cut:3:12:2",
     ]);
+}
+
+/// In each round, node 1 writes alone and fails, and node 2 returns without those writes.
+fn an_arbiter_lets_no_pair_write_in_turn() {
+    let by_reboots = "power:2:25:0 power:1:35:18";
+    let by_ports = "cut:2:18:0 cut:1:25:17.9";
+    let by_pmxcfs_alone = "app-crash:2:12:0 app-crash:1:30:8";
+    let merged_but_not_synchronised = "cut:2:12:0 app-crash:2:20:2 power:1:35:20";
+    let mut series = RoundSeries::new(Flavour::Ours, ClusterShape::Arbiter);
+    let mut halves = Vec::new();
+    for round in [
+        by_reboots,
+        by_ports,
+        by_pmxcfs_alone,
+        merged_but_not_synchronised,
+    ] {
+        let report = series.run(&parse(round));
+        halves.push((round, report.map(|it| it.writing_halves)));
+    }
+    series.finish();
+    assert_eq!(series.excused, 0);
+    for (round, halves) in halves {
+        assert_eq!(halves, Some([vec![1]].into()), "{round}");
+    }
 }
 
 /// Node 1 gets the vote while its daemon is stalled, and loses it to node 2 before it runs again.

@@ -19,7 +19,8 @@ use crate::{
 /// Why the guarantee does not cover a round.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Excuse {
-    /// Two halves had quorum in turn. Under diskless sbd, that ended sbd's countdown, but not the other half's wait.
+    /// Two halves had quorum in turn, with the vote of corosync-qdevice. Under diskless sbd, that
+    /// ended sbd's countdown, but not the other half's wait.
     QuorumInTurn,
     /// The old writer's controller has crashed, and was not back when the others began to fence its
     /// node. Diskless sbd there need not notice that.
@@ -131,7 +132,7 @@ impl RoundJournal {
 
     /// Whether the successor's half has had quorum, and the other half has regained it afterwards.
     fn had_quorum_in_turn(&self, setup: Setup, overlap: Overlap) -> bool {
-        if !matches!(setup.topology, Topology::Qdevice | Topology::Arbiter) {
+        if setup.topology != Topology::Qdevice {
             return false;
         }
         let half = setup.node_count() / 2;

@@ -20,7 +20,7 @@ pub enum Excuse {
     /// The writer failed, and a quorum of the others had not stored the write: at least one member
     /// of its group crashed or hung while it was sent, and the rest were away.
     NeverStored,
-    /// Two halves wrote with the vote of the device, one after the other, and did not meet in between.
+    /// Two halves wrote with the vote of corosync-qdevice, one after the other, and did not meet in between.
     QuorumInTurn,
 }
 
@@ -36,6 +36,7 @@ impl LimitedExcuse for Excuse {
 /// What happened in one round.
 pub(super) struct RoundHistory {
     pub(super) nodes: NodeNumber,
+    pub(super) has_qdevice: bool,
     pub(super) groups: GroupLog,
     pub(super) start_ns: u64,
     pub(super) faults: Vec<FaultSpan>,
@@ -45,10 +46,21 @@ pub(super) struct RoundHistory {
 
 impl RoundHistory {
     pub(super) fn excuse(&self, lost: &AcknowledgedWrite) -> Option<Excuse> {
-        if self.was_written_in_turn(lost) {
+        if self.has_qdevice && self.was_written_in_turn(lost) {
             return Some(Excuse::QuorumInTurn);
         }
         self.was_never_stored(lost).then_some(Excuse::NeverStored)
+    }
+
+    /// The halves that have acknowledged a write while their group was not changing.
+    pub(super) fn writing_halves(&self) -> BTreeSet<Vec<NodeNumber>> {
+        let only_half = |write| match Vec::from_iter(self.groups_of(write))[..] {
+            [group] if 2 * group.len() == usize::from(self.nodes) => {
+                Some(group.iter().copied().collect())
+            }
+            _ => None,
+        };
+        self.writes.iter().filter_map(only_half).collect()
     }
 
     /// The sum of the gaps in which no node wrote.
@@ -221,6 +233,17 @@ mod tests {
     }
 
     #[test]
+    fn turns_are_no_excuse_with_an_arbiter() {
+        let apart = [(1, 0, "1"), (2, 12, "2")];
+        let history = RoundHistory {
+            has_qdevice: false,
+            ..history(2, "restart:2:9:0 cut:1:20:4", &apart, &[(1, 3), (2, 15)])
+        };
+        assert_eq!(history.excuse(&history.writes[0]), None);
+        assert_eq!(history.writing_halves(), [vec![1], vec![2]].into());
+    }
+
+    #[test]
     fn four_nodes_write_in_turn_only_if_no_node_is_on_both_sides() {
         let judge = |second| {
             let groups = [(1, 0, "1, 2"), (3, 20, second)];
@@ -298,6 +321,7 @@ mod tests {
         }
         RoundHistory {
             nodes,
+            has_qdevice: nodes.is_multiple_of(2),
             groups: log,
             start_ns: 0,
             faults: spans.collect(),

@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::excuse::{Excuse, RoundHistory};
-use crate::proxmox::writes::AcknowledgedWrite;
+use crate::{NodeNumber, proxmox::writes::AcknowledgedWrite};
 
 /// What a round has cost. Its text form is one line.
 #[derive(Clone, Debug)]
@@ -16,6 +16,8 @@ pub struct RoundReport {
     pub verdict: RoundVerdict,
     /// The number of acknowledged writes, including locks.
     pub writes: usize,
+    /// The groups of half of the nodes that have certainly acknowledged writes.
+    pub writing_halves: BTreeSet<Vec<NodeNumber>>,
     /// The sum of the gaps of more than a second in which no node wrote.
     pub downtime: Duration,
     /// The longest time without a write on a node that had no fault.

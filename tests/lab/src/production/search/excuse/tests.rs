@@ -133,6 +133,7 @@ fn a_turn_excuses_only_if_the_evicted_half_had_it_before_the_overlap() {
     let turns = [(8, 2, RETAINED_ALONE), (15, 1, ACQUIRED_ALONE)];
     assert_eq!(excuse("sbd qdevice", &turns), Some(Excuse::QuorumInTurn));
     assert_eq!(excuse("sbd-disk qdevice", &turns), None);
+    assert_eq!(excuse("sbd arbiter", &turns), None);
     for other in [
         (15, 1, ACQUIRED_BY_TWO),
         (15, 2, ACQUIRED_ALONE),
