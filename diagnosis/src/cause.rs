@@ -134,12 +134,16 @@ causes! {
     NoDelivery "no_delivery" => Membership
     /// A member has not answered the query.
     NoAnswer "no_answer" => Membership
-    /// An arbiter does not answer, or two machines answer for it.
+    /// The vote of an arbiter cannot be had.
     ArbiterLost "arbiter_lost" => Device
     /// corosync-qdevice is not running on a node, or has hung.
     DeviceClient "device_client" => Device
     /// corosync-qdevice runs, and casts no vote.
     DeviceNoVote "device_no_vote" => Device
+    /// A member lacks changes of the others, so the arbiters would not let it take over.
+    NotCurrent "not_current" => Other
+    /// An arbiter has lost its record, and the nodes have restored it.
+    RecordLost "arbiter_record_lost" => Other
     /// There is no quorum.
     NoQuorum "no_quorum" => Other
     /// The original corosync has counted lost tokens, retransmissions or link failures.
@@ -158,6 +162,8 @@ causes! {
     BothMayHaveQuorum "both_may_have_quorum" => Other
     /// A member's vote does not count.
     WithoutVote "without_vote" => Other
+    /// With corosync-qdevice, the halves of a Proxmox cluster can write in turn.
+    QuorumInTurn "quorum_in_turn" => Setup
     /// A node of a pair can gain quorum alone when it starts.
     NoWaitForAll "no_wait_for_all" => Setup
     /// Clients wait for locks that cannot be granted.

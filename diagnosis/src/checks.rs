@@ -1,5 +1,6 @@
 //! The checks of the present state that need no history.
 
+mod arbiters;
 mod config;
 mod found;
 mod host;
@@ -30,6 +31,7 @@ pub(crate) fn all(
     let mut found = Found::default();
     ring::check(timeline, &ongoing, &mut found);
     quorum::check(timeline, incidents, &ongoing, &mut found);
+    arbiters::check(timeline, &mut found);
     pacemaker::check(timeline.facts, &mut found);
     config::check(timeline, &mut found);
     host::check(timeline, &mut found);

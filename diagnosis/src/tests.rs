@@ -1,6 +1,7 @@
 //! Hand-written facts, and what is made of them. The simulator tests the same on what nodes really
 //! record.
 
+mod arbiters;
 mod history;
 mod present;
 mod stories;

@@ -71,6 +71,20 @@ pub(super) fn check(timeline: &Timeline<'_>, found: &mut Found) {
     absent_members(timeline, proxmox, found);
     cluster_file(timeline, proxmox, found);
     watchdog(timeline, proxmox, found);
+    qdevice(timeline, found);
+}
+
+/// corosync-qnetd does not know which half has written last.
+fn qdevice(timeline: &Timeline<'_>, found: &mut Found) {
+    let device = timeline.local.device();
+    let has_qdevice = device.is_some_and(|it| it.votes > 0 && it.arbiters.is_empty());
+    if has_qdevice && timeline.facts.original.is_none() {
+        let text = "with a QDevice, the halves of the cluster can have quorum in turn, and the writes \
+                    of one to /etc/pve are then lost; an arbiter prevents that";
+        found
+            .add(Note, Cause::QuorumInTurn, [], text)
+            .check(guide("Replace a QDevice by an arbiter", "proxmox"));
+    }
 }
 
 /// The finding for a pmxcfs that does not read its messages.

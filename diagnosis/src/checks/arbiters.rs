@@ -1,0 +1,47 @@
+//! Checks what the arbiters' records mean for the next failover.
+
+use api::{Arbiter, ArbiterStatus, NodeState};
+
+use super::found::Found;
+use crate::{cause::Cause, problem::Severity::*, timeline::Timeline};
+
+pub(super) fn check(timeline: &Timeline<'_>, found: &mut Found) {
+    let local = timeline.local;
+    let is_restored = |it: &&Arbiter| it.has_just_lost_record() && !it.current.is_empty();
+    for address in local
+        .arbiters()
+        .iter()
+        .filter(is_restored)
+        .filter_map(|it| it.addresses.first())
+    {
+        let text = format!(
+            "the arbiter {address} has lost its record within the last hour; the nodes have restored \
+             it, but a node that is alone and without quorum cannot"
+        );
+        found.add(Warning, Cause::RecordLost, [], text).check(
+            "give it a persistent state directory; `journalctl -u corosync-arbiter` on its machine \
+             shows whether the record was damaged",
+        );
+    }
+    let members = local.view.members.iter().copied();
+    let outdated: Vec<u32> = members.filter(|node| is_outdated(local, *node)).collect();
+    if local.view.is_quorate && !outdated.is_empty() {
+        let text =
+            "could not take over yet: the arbiter does not know it to have the latest changes";
+        found.add(Warning, Cause::NotCurrent, outdated, text).check(
+            "this ends when it has caught up: on Proxmox VE its pmxcfs must have synchronised, and \
+             its state directory must be writable",
+        );
+    }
+}
+
+/// Whether most arbiters vote for this ring, and list only other nodes.
+fn is_outdated(local: &NodeState, node: u32) -> bool {
+    let arbiters = local.arbiters();
+    let omits = |it: &&Arbiter| {
+        matches!(it.status, ArbiterStatus::Votes | ArbiterStatus::Behind)
+            && !it.current.contains(&node)
+    };
+    let has_votes = local.device().is_some_and(|device| device.votes > 0);
+    has_votes && 2 * arbiters.iter().filter(omits).count() > arbiters.len()
+}

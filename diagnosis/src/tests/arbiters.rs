@@ -1,0 +1,71 @@
+//! Findings about the arbiters' records, and about a device that has none.
+
+use api::{Arbiter, ArbiterStatus, Device};
+
+use super::*;
+use crate::Severity::{Note, Warning};
+
+/// A pair whose device has a vote, and consists of these arbiters.
+fn pair(arbiters: &[Arbiter]) -> Cluster {
+    let mut cluster = Cluster::new(2);
+    for node in 1..=2 {
+        cluster.on(node).quorum.as_mut().unwrap().device = Some(Device {
+            name: Some("Qdevice".to_owned()),
+            votes: 1,
+            is_alive: true,
+            casts_vote: true,
+            arbiters: arbiters.to_vec(),
+            ..Device::default()
+        });
+    }
+    cluster
+}
+
+fn arbiter(current: &[u32]) -> Arbiter {
+    Arbiter {
+        addresses: vec![([192, 0, 2, 9], 5404).into()],
+        status: ArbiterStatus::Votes,
+        current: current.to_vec(),
+        ..Arbiter::default()
+    }
+}
+
+#[test]
+fn a_member_could_not_take_over_unless_most_arbiters_list_it() {
+    let [both, first] = [arbiter(&[1, 2]), arbiter(&[1])];
+    assert_eq!(
+        pair(&[both.clone(), both.clone(), first.clone()]).findings(),
+        []
+    );
+    assert_eq!(
+        pair(&[both, first.clone(), first]).findings(),
+        [(Cause::NotCurrent, Warning, vec![2])]
+    );
+}
+
+#[test]
+fn a_lost_record_is_a_warning_for_an_hour() {
+    let lost = |minutes: u64| Arbiter {
+        record_lost_ms: Some(minutes * 60_000),
+        ..arbiter(&[1, 2])
+    };
+    assert_eq!(
+        pair(&[lost(59)]).findings(),
+        [(Cause::RecordLost, Warning, vec![])]
+    );
+    assert_eq!(pair(&[lost(61)]).findings(), []);
+}
+
+#[test]
+fn a_qdevice_is_worth_a_note_only_on_proxmox() {
+    let on_proxmox = |mut cluster: Cluster| {
+        let mut facts = cluster.facts(1);
+        facts.proxmox = Some(crate::Proxmox::default());
+        let mut findings = brief(&facts);
+        findings.retain(|(cause, ..)| *cause != Cause::ProxmoxFile);
+        findings
+    };
+    assert_eq!(pair(&[]).findings(), []);
+    assert_eq!(on_proxmox(pair(&[])), [(Cause::QuorumInTurn, Note, vec![])]);
+    assert_eq!(on_proxmox(pair(&[arbiter(&[1, 2])])), []);
+}
