@@ -7,6 +7,7 @@ mod group;
 mod load;
 mod pair;
 mod pmxcfs;
+mod rolling;
 
 use std::env;
 
@@ -22,7 +23,7 @@ pub(super) fn tests() -> Vec<Test> {
     let ring = system_tests![
         [Need::Libquorum] each_node_of_a_loaded_ring_is_upgraded_and_no_message_is_lost,
     ];
-    [pair::tests(), pmxcfs::tests(), ring].concat()
+    [pair::tests(), pmxcfs::tests(), rolling::tests(), ring].concat()
 }
 
 fn each_node_of_a_loaded_ring_is_upgraded_and_no_message_is_lost() -> Outcome {
