@@ -174,6 +174,12 @@ impl Testbed {
         self.switch_off(node);
     }
 
+    /// Boots a member that is down. It stays marked as faulty until [`recover`](Self::recover).
+    pub fn power_on(&mut self, node: NodeNumber) {
+        self.down.remove(&node);
+        self.machines.power_on(&[node]);
+    }
+
     /// Marks the victims of a round as faulty, and returns when its last fault has ended.
     pub fn inject(&mut self, round: &Round) -> Vec<FaultSpan> {
         let nodes = *self.nodes().last().expect("there is a member");
@@ -378,9 +384,13 @@ impl Testbed {
         assert!(is_reached, "not reached in {:?}: {what}", self.patience);
     }
 
-    fn await_device_vote(&mut self) {
+    /// Waits until the quorum device votes on each node, so that any of them could take over.
+    pub fn await_device_vote(&mut self) {
         let votes = self.members.len() + 1;
-        let has_votes = format!("corosync-quorumtool -si | grep 'Total votes: *{votes}$'");
+        let has_votes = format!(
+            "corosync-quorumtool -si | grep 'Total votes: *{votes}$' &&
+             corosync-quorumtool -si | grep ' A,V,.*(local)'"
+        );
         for node in self.nodes() {
             self.await_condition(node, &has_votes);
         }

@@ -6,6 +6,7 @@ use lab::{
     sandbox::{Need, Test},
 };
 
+mod arbiter;
 pub(crate) mod commands;
 mod database;
 mod failover;
@@ -27,6 +28,7 @@ pub(crate) fn tests() -> Vec<Test> {
         manual::tests(),
         file::tests(),
         group::tests(),
+        arbiter::tests(),
         database::tests(),
         hung::tests(),
         takeover::tests(),
