@@ -354,6 +354,32 @@ pub(crate) fn a_force_that_a_reload_has_interrupted_works_when_it_is_repeated() 
     assert_eq!(repeated, 1, "{tally}");
 }
 
+/// Node 2 is removed before a rotation, and node 1 after it. Then the old file and key of node 2 are
+/// used to list both again. Node 3, the only voter, rejects them.
+pub(crate) fn nodes_that_were_listed_again_with_a_former_key_return_with_the_present_one() {
+    let edit = HandEdit {
+        change: Change::Grow(0b10_0011),
+        raises_version: false,
+        copies: u8::MAX,
+        then: Then::Restart,
+    };
+    let mut plan = Plan::of(
+        3,
+        &[
+            (0, fault(1, Fault::PowerCut, 3000)),
+            (2000, change(2, Change::Remove(1))),
+            (4000, rotate(0)),
+            (8000, change(0, Change::Remove(0))),
+            (12_000, Step::Edit(1, edit)),
+        ],
+    );
+    plan.file.version = 0;
+    let tally = plan_holds(&plan);
+    assert_eq!(tally.of("key rotate", "applied"), 1, "{tally}");
+    let copied = tally.of("finished at the end", "the key of a voter copied");
+    assert_eq!(copied, 1, "{tally}");
+}
+
 /// Node 3 is off, and gets most of the votes in the file of one member, or of both.
 pub(crate) fn a_reload_that_favours_absent_nodes_keeps_quorum() {
     for copies in [0, u8::MAX] {

@@ -18,6 +18,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use protocol::crypto::ClusterKey;
 use votes::{Version, VoterSet};
 
 use super::{
@@ -199,10 +200,9 @@ impl Administrator {
             .unwrap_or_default()
             + 1;
         let file = self.make(file, true);
-        let key = self.world.machines.all[on].files.key();
+        let key = self.present_key(on);
         for machine in file.listed() {
-            // While it was not listed, the key may have changed without it.
-            let was_unlisted = self.made.iter().any(|made| !made.file.lists(machine));
+            let was_unlisted = self.was_unlisted(machine);
             if self.file(machine).is_some() {
                 self.write(machine, file);
                 if was_unlisted {
@@ -237,6 +237,27 @@ impl Administrator {
                 "finished at the end",
                 "a machine stopped that blocked a reload",
             );
+        }
+    }
+
+    /// While a machine was not listed, the key may have changed without it.
+    fn was_unlisted(&self, machine: usize) -> bool {
+        self.made.iter().any(|made| !made.file.lists(machine))
+    }
+
+    /// The key of this machine, unless it is no voter, and a voter that was always listed has
+    /// another.
+    fn present_key(&mut self, on: usize) -> ClusterKey {
+        let key_of = |machine: usize| self.world.machines.all[machine].files.key();
+        let (own, voters) = (key_of(on), self.voters(on));
+        let is_reliable = |voter: &usize| self.is_ready(*voter) && !self.was_unlisted(*voter);
+        match voters.iter().copied().find(is_reliable).map(key_of) {
+            Some(key) if !voters.contains(&on) && key.0 != own.0 => {
+                self.tally
+                    .count("finished at the end", "the key of a voter copied");
+                key
+            }
+            _ => own,
         }
     }
 
