@@ -220,7 +220,7 @@ impl QuorumLease {
         // A ring of one has a lease without an end. Give it one, or it would stay valid for as long
         // as the device takes to vote.
         if self.is_open_ended() {
-            self.extend_from(self.last_visit.unwrap_or(self.installed));
+            self.extend_from(self.last_visit.unwrap_or(self.proof_without_token(now)));
         }
         self.handle_timeout(now)
     }
@@ -383,11 +383,7 @@ impl QuorumLease {
             self.ring,
             RingSupport::Prolongs(Renewer::Token) | RingSupport::Grants(Renewer::Token)
         );
-        let mut proof = match visits {
-            Some(visits) => visits.previous,
-            None if self.lease == Lease::SingleNode => now,
-            None => self.installed,
-        };
+        let mut proof = visits.map_or(self.proof_without_token(now), |visits| visits.previous);
         if mutant!(LeaseFromRingEnd) {
             proof = visits.map_or(now, |visits| visits.previous);
         }
@@ -399,6 +395,15 @@ impl QuorumLease {
         } else {
             RingSupport::Ended
         };
+    }
+
+    /// The last time at which the installed ring certainly existed, whatever its token has done.
+    fn proof_without_token(&self, now: Instant) -> Instant {
+        if self.lease == Lease::SingleNode {
+            now
+        } else {
+            self.installed
+        }
     }
 
     /// Extends a lease that is held to one full length after `start`. It never shortens one.
