@@ -70,6 +70,12 @@ struct Promise {
 }
 
 impl Promise {
+    /// Until when the member respects a lease of this `length`. A reload may have changed that since
+    /// the promise, and the member respects only the one that it knew.
+    fn until(self, length: Duration) -> Instant {
+        self.since + length.min(self.length)
+    }
+
     /// When the member counts as silent. A backdated promise is old from the start, so the member
     /// must also have missed calls.
     fn silent_after(self, silence_max: Duration) -> Instant {
@@ -254,11 +260,8 @@ impl Arbitration {
         if !self.is_winning {
             return Instant::ZERO;
         }
-        self.arbiters.backing(now, |node| {
-            let promise = self.promise(node);
-            // A reload may have changed the length since. The member respects only the one it knew.
-            promise.since + length.min(promise.length)
-        })
+        self.arbiters
+            .backing(now, |node| self.promise(node).until(length))
     }
 
     /// Asks for the vote without the members that have fallen silent, long before the ring gives
@@ -367,4 +370,20 @@ fn is_preferred(ring: &Situation<'_>, side: &Side, preferred: Option<NodeId>) ->
         .filter(|node| ring.view.contains(&node.get()))
         .or_else(lowest);
     2 * own > all || 2 * own == all && preferred.is_some_and(|node| side.contains(&node))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_promise_lasts_for_the_shorter_of_the_old_and_the_new_lease() {
+        let seconds = Duration::from_secs;
+        let promise = Promise {
+            length: seconds(2),
+            ..Promise::default()
+        };
+        assert_eq!(promise.until(seconds(9)), Instant::ZERO + seconds(2));
+        assert_eq!(promise.until(seconds(1)), Instant::ZERO + seconds(1));
+    }
 }
