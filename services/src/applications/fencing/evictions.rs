@@ -5,7 +5,7 @@
 //! the node, but sbd stops counting as soon as the node has quorum again. So:
 //!
 //! > Once a side with quorum has gone on without a node, the Pacemaker that ran there never has
-//! > quorum again, and no other Pacemaker sees it return.
+//! > quorum again, and no other Pacemaker sees it return, while one that has seen that runs.
 //!
 //! In the sync of a new ring, each node with Pacemaker and diskless sbd reports its [`Standing`].
 //! All members find the evicted nodes from the same reports. Those leave and exit, so that sbd

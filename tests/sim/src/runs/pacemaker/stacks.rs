@@ -1,5 +1,5 @@
 //! Pacemaker and sbd on all nodes, and the check of decision 0027: once a partition with quorum has
-//! evicted a node, the Pacemaker that was running there never gets quorum again.
+//! evicted a node, the Pacemaker that was running there gets no quorum while a witness of that runs.
 
 use std::time::Duration;
 
