@@ -452,7 +452,14 @@ fn dashboard_and_alert_rules_use_only_metrics_that_exist() {
         // Only clusters with a quorum device have these.
         let missing: Vec<_> = names(&text)
             .difference(&there)
-            .filter(|name| !["corosync_quorum_device_votes", "corosync_arbiter_up"].contains(*name))
+            .filter(|name| {
+                ![
+                    "corosync_quorum_device_votes",
+                    "corosync_arbiter_up",
+                    "corosync_arbiter_record_fault",
+                ]
+                .contains(*name)
+            })
             .copied()
             .collect();
         assert!(

@@ -132,7 +132,7 @@ mod tests {
     #[test]
     fn datagrams_for_other_keys_do_not_reach_the_daemon() {
         let arbiter = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("loopback is there");
-        let datagram = |key: u64| [&[1][..], &key.to_be_bytes(), &[0; 53]].concat();
+        let datagram = |key: u64| [&[2][..], &key.to_be_bytes(), &[0; 62]].concat();
         let mut sockets = ArbiterSockets::default();
         for key in [7, 8] {
             let to = arbiter.local_addr().expect("bound");

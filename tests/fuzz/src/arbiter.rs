@@ -21,7 +21,10 @@ pub fn run(bytes: &[u8]) {
     let (mut input, mut now, from) = (
         Input(bytes),
         Instant::from_nanos(0),
-        ReturnPath { peer: ([192, 0, 2, 1], 1).into(), local: None },
+        ReturnPath {
+            peer: ([192, 0, 2, 1], 1).into(),
+            local: None,
+        },
     );
     let (mut shared, mut private) = (Arbiter::default(), Arbiter::default());
     shared.serve(now, 1, &clusters, [].into());
@@ -84,7 +87,12 @@ fn claim(input: &mut Input<'_>, mut cookie: Cookie) -> Claim {
         is_renewal: flags & 1 != 0,
         request: RecordRequest {
             caught_up: (flags & 4 != 0).then(|| Epoch(u64::from(input.u8() % 8))),
-            workers: input.take(usize::from(flags >> 3 & 3)).iter().copied().map(node).collect(),
+            workers: input
+                .take(usize::from(flags >> 3 & 3))
+                .iter()
+                .copied()
+                .map(node)
+                .collect(),
         },
     }
 }

@@ -214,38 +214,38 @@ fn an_arbiter_of_four_nodes() {
     leases_hold(bounds(3, 0), bounds(3, 2));
 }
 
-/// `short` and `full`: the most terms and faults.
-fn records_hold(
-    partitions: &'static [&'static [u32]],
-    arbiters: usize,
-    short: [u8; 2],
-    full: [u8; 2],
-) {
-    let [terms, faults] = if is_full() { full } else { short };
-    let bounds = Records {
-        partitions,
-        arbiters,
-        terms,
-        faults,
-    };
-    let Outcome { states, violation } = bounds.check();
-    println!("{states} states");
-    assert_eq!(violation, None);
+/// Each pair of `bounds` has the most terms and the most faults of one search.
+fn records_hold(partitions: &'static [&'static [u32]], arbiters: usize, bounds: &[(u8, u8)]) {
+    for &(terms, faults) in bounds {
+        let bounds = Records {
+            partitions,
+            arbiters,
+            terms,
+            faults,
+        };
+        let Outcome { states, violation } = bounds.check();
+        println!("{states} states");
+        assert_eq!(violation, None, "{bounds:?}");
+    }
 }
 
 #[test]
 fn the_record_of_a_pair() {
-    records_hold(Records::PAIR, 1, [4, 1], [4, 2]);
+    records_hold(Records::PAIR, 1, &[(4, if is_full() { 2 } else { 1 })]);
 }
 
 #[test]
 fn three_records_of_a_pair() {
-    records_hold(Records::PAIR, 3, [3, 0], [3, 1]);
+    records_hold(
+        Records::PAIR,
+        3,
+        &[(2, 1), (if is_full() { 4 } else { 3 }, 0)],
+    );
 }
 
 #[test]
 fn the_record_of_four_nodes() {
-    records_hold(Records::FOUR, 1, [3, 0], [3, 1]);
+    records_hold(Records::FOUR, 1, &[(3, u8::from(is_full()))]);
 }
 
 #[test]
