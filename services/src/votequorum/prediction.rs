@@ -46,8 +46,14 @@ impl QuorumPredictor {
         if let Some(casts) = scenario.device {
             rest = self.with_device(rest, casts);
         }
-        // The device votes for one side at most, and the scenario gives it only to the rest.
-        let lost = self.with_device(lost, false);
+        // The device votes for one side at most. The lost nodes keep its vote only if the rest has
+        // none, for example because the arbiters know that it has not caught up.
+        let is_left = scenario.device.is_none() && rest.iter().all(|it| !it.device.casts);
+        let lost = if is_left {
+            lost
+        } else {
+            self.with_device(lost, false)
+        };
         // Without a change, no new ring forms, so the present verdict is the answer.
         let verdict = if *scenario == QuorumScenario::default() {
             self.0.count()

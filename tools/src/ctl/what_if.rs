@@ -195,7 +195,8 @@ pub(crate) fn what_if(
     let mut options = state.quorum.iter().flat_map(|quorum| &quorum.options);
     let shrinks = options.any(|option| *option == QuorumOption::LastManStanding);
     let later = (shrinks && rest.quorate && lost.is_some()).then_some("last_man_standing");
-    let casts = state.device().is_some_and(|device| device.casts_vote);
+    let has_vote = |node| state.nodes.get(node).is_some_and(|it| it.has_device_vote);
+    let casts = rest.members.iter().any(has_vote);
     let mut assumptions = Vec::new();
     if !change.lost.is_empty() || change.device == Some(false) {
         assumptions.push(Assumption::AtOnce);

@@ -173,3 +173,26 @@ fn a_quorum_device_is_predicted() {
         check(device, || reduced(options.clone(), &[1]));
     }
 }
+
+#[test]
+fn a_lost_node_keeps_the_vote_of_a_device_that_does_not_vote_for_the_rest() {
+    let options = Options {
+        device: Some(DeviceOptions::default()),
+        ..options(2)
+    };
+    let mut cluster = Cluster::of(options);
+    meet(&mut cluster, &[1, 2], false);
+    let client = cluster.connect(1, Service::Votequorum);
+    let poll = Request::QdevicePoll {
+        name: DeviceName::new(b"Q"),
+        cast_vote: true,
+        ring: cluster.ring(1),
+    };
+    cluster.ask(client, poll);
+    let scenario = QuorumScenario {
+        lost: [1].into(),
+        ..QuorumScenario::default()
+    };
+    let QuorumPrediction { rest, lost, .. } = predict(&cluster, 2, &scenario);
+    assert!(!rest.quorate && lost.is_some_and(|it| it.quorate));
+}
