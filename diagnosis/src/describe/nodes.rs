@@ -1,6 +1,9 @@
 //! The texts and the advice for faults of single nodes.
 
-use api::{ArbiterLoss, DeviceLoss, NetworkFaultKind, NodeEvent, NodeState, Remedy, StopCause};
+use api::{
+    ArbiterLoss, ArbiterStatus, DeviceLoss, NetworkFaultKind, NodeEvent, NodeState, Remedy,
+    StopCause,
+};
 
 use crate::{
     cause::Cause,
@@ -157,7 +160,7 @@ fn arbiter(
             let does = group.tense("does", "did");
             problem.text = format!("the arbiter {address} {does} not answer {who}");
             "on its machine, check `systemctl status corosync-arbiter`, `corosync-arbiter list` \
-             and the firewall"
+             and the firewall; during an upgrade, its log shows whether it has another release"
         }
     };
     problem.check(check);
@@ -176,7 +179,11 @@ fn outdated(
         {
             current.extend(then);
         } else if let Some(state) = timeline.state(symptom.from) {
-            current.extend(state.arbiters().iter().flat_map(|it| &it.current));
+            let refusing = state
+                .arbiters()
+                .iter()
+                .filter(|it| it.status == ArbiterStatus::Outdated);
+            current.extend(refusing.flat_map(|it| &it.current));
         }
     }
     let one_of = if current.len() > 1 { "one of " } else { "" };

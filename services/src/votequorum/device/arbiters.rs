@@ -83,6 +83,8 @@ struct Contact {
     duplicate_until: Instant,
     /// The last event about it.
     reported: ArbiterStatus,
+    /// Its last ruling on the wanted side. That stays while a split vote is given up.
+    ruled: Option<Ruling>,
     /// What the last claim has asked of the record.
     asked: Asked,
     /// Since when its record is empty.
@@ -182,6 +184,9 @@ impl Arbiters {
         self.is_contested = is_contested;
         // Wanting the same side again must not restart its delay, but may cut it short.
         let ends_wait = turn == Turn::Now && self.claim_at.is_some();
+        if side != self.wanted {
+            self.contacts.iter_mut().for_each(|it| it.ruled = None);
+        }
         if side != self.wanted || ends_wait {
             self.wanted = side;
             self.turn = turn;
@@ -389,7 +394,16 @@ impl Arbiters {
     fn handle_answer(&mut self, now: Instant, index: usize, answer: &Answer, out: &mut Outbox) {
         let standing = &mut self.terms.standing;
         standing.handle_answer(index, answer.sent_at, &answer.record);
-        if self.contacts[index].handle_answer(now, answer) {
+        let contact = &mut self.contacts[index];
+        let is_repeated = contact.handle_answer(now, answer);
+        if self.claimed == self.wanted
+            && let Some(latest) = contact.claimant.latest()
+            && latest.sent_at >= self.claimed_since
+            && !matches!(latest.ruling, Ruling::Stale | Ruling::Released)
+        {
+            contact.ruled = Some(latest.ruling);
+        }
+        if is_repeated {
             self.send_to(now, index, out);
         }
     }
@@ -405,14 +419,11 @@ impl Arbiters {
     /// has it, because then nobody should wait or force.
     pub(crate) fn obstacle(&self, now: Instant) -> Option<RecordObstacle> {
         let members = self.terms.members();
-        let has_ruled = |contact: &&Contact| {
-            let latest = contact.claimant.latest();
-            latest.is_some_and(|it| it.sent_at >= self.claimed_since && it.ruling != Ruling::Stale)
-        };
+        let is_free = |contact: &&Contact| contact.ruled.is_some_and(|it| it != Ruling::Taken);
         let is_judged = !members.is_empty()
-            && self.claimed == *members
-            && self.contacts.iter().filter(has_ruled).count() >= self.majority();
-        if !is_judged || !self.is_alive(now) || self.have_rival(now) {
+            && self.wanted == *members
+            && self.contacts.iter().filter(is_free).count() >= self.majority();
+        if !is_judged || !self.is_alive(now) {
             return None;
         }
         self.terms.standing.obstacle(members)
@@ -529,6 +540,7 @@ impl Contact {
             twin_at: None,
             duplicate_until: Instant::ZERO,
             reported: ArbiterStatus::Unknown,
+            ruled: None,
             asked: Asked::default(),
             empty_since: None,
             record_lost_at: None,
@@ -631,7 +643,9 @@ impl Contact {
             _ if self.claimant.holds(now) => ArbiterStatus::Behind,
             None => ArbiterStatus::Unknown,
             Some(Ruling::Taken) => ArbiterStatus::Taken,
-            Some(Ruling::Outdated) if self.empty_since.is_none() => ArbiterStatus::Outdated,
+            _ if self.ruled == Some(Ruling::Outdated) && self.empty_since.is_none() => {
+                ArbiterStatus::Outdated
+            }
             Some(Ruling::Starting) => ArbiterStatus::Starting,
             Some(_) => ArbiterStatus::Idle,
         }

@@ -69,6 +69,25 @@ fn an_outdated_node_says_whom_it_waits_for_and_can_take_over_after_a_merge() {
     }
 }
 
+/// Node b keeps getting and giving up the grant of the arbiter that still lists it.
+#[test]
+fn one_outdated_record_of_three_neither_admits_a_node_nor_changes_its_reason() {
+    let mut world = cluster(seed!(), 2, options(2, &[0, 1, 2]));
+    world.stop_arbiter(2);
+    world.power_off(1);
+    fail_over(&mut world, &["a"]);
+    world.power_off(0);
+    world.start_arbiter(2);
+    power_on(&mut world, 1);
+    world.run_for(LONG);
+    assert_eq!(world.stored_current(2), [1, 2]);
+    for _ in 0..100 {
+        world.run_for(SECOND / 10);
+        assert!(reason(&world, "b").contains("waits for node 1,"));
+        assert_eq!(status(&world, "b"), ArbiterStatus::Outdated);
+    }
+}
+
 #[test]
 fn force_takes_the_record() {
     for arbiters in ARBITERS {
