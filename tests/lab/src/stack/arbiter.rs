@@ -7,6 +7,7 @@ use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
     process::{Command, Stdio},
+    sync::LazyLock,
     time::Duration,
 };
 
@@ -270,7 +271,10 @@ impl Pair {
             let mut arbiter =
                 Arbiter::start_in(cluster, network.node(3), (Network::address(3), PORT).into());
             if tiebreaker == Tiebreaker::SlowArbiter {
-                arbiter.preload = Some(compile("slow_sync", &["-shared", "-fPIC"]));
+                // Pairs start side by side, and the loader ignores a library that is being written.
+                static SLOW_SYNC: LazyLock<PathBuf> =
+                    LazyLock::new(|| compile("slow_sync", &["-shared", "-fPIC"]));
+                arbiter.preload = Some(SLOW_SYNC.clone());
                 arbiter.restart(network.node(3));
             }
             arbiter.add_to(cluster, &[]);

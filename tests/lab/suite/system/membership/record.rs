@@ -1,6 +1,6 @@
 //! The arbiter's record of the current nodes, as administrators meet it, and hung disks beside it.
 
-use std::{fs, path::PathBuf};
+use std::{fs, path::PathBuf, time::Duration};
 
 use corosync_client::admin::Remedy;
 use lab::{
@@ -20,6 +20,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::Libquorum;
     system_tests![
         [Libquorum] an_outdated_node_says_whom_it_waits_for_and_force_takes_the_record,
+        [Libquorum] a_survivor_waits_for_the_disk_of_the_arbiter_without_a_gap,
         [Libquorum] an_arbiter_that_cannot_store_is_reported_before_the_failover,
         [Libquorum] a_damaged_record_is_reported_and_restored,
         [Libquorum] a_hung_state_directory_gives_a_pair_no_second_side_with_quorum,
@@ -66,6 +67,14 @@ fn an_outdated_node_says_whom_it_waits_for_and_force_takes_the_record() {
         &["waits for node 2"],
     );
     assert!(!pair.cluster.watch(1, 1, false).info().quorate);
+}
+
+fn a_survivor_waits_for_the_disk_of_the_arbiter_without_a_gap() {
+    for survivor in [1, 2] {
+        let failover = Pair::with(Tiebreaker::SlowArbiter).fail_over(Fault::Kill, survivor);
+        assert!(failover.time >= Duration::from_millis(200), "{failover:?}");
+        assert!(!failover.has_gap);
+    }
 }
 
 pub(crate) fn an_arbiter_that_cannot_store_is_reported_before_the_failover() {
