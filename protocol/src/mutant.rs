@@ -377,6 +377,8 @@ mutants! {
     EvictedNodeRejoins,
     /// sbd gets signs of life from a daemon that may have been evicted during its pause.
     SbdReassuredAfterPause,
+    /// The deadline for a view counts from the planned end of a lease that has ended early.
+    DeadlineFromPlannedEnd,
     /// The fencer hears of an eviction at once.
     FencerNotDelayed,
     /// The first majority after a dead switch does not wait for the other nodes.

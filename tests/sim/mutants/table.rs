@@ -37,6 +37,7 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::RingNotInstalledLate => scenario!(a_cut_ends_while_the_next_ring_is_installed),
         M::EvictedNodeRejoins => scenario!(a_cut_ends_just_after_the_eviction),
         M::FencerNotDelayed => scenario!(a_node_stays_cut_off),
+        M::DeadlineFromPlannedEnd => scenario!(the_half_with_the_arbiters_vote_breaks_up),
         M::SbdReassuredAfterPause => scenario!(
             a_second_node_of_a_minority_fails,
             the_losing_half_fails_while_it_waits_for_the_arbiter,

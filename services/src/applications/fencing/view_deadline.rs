@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use protocol::Instant;
+use protocol::{Instant, mutant};
 use votes::lease::{QuorumLease, RingWatch, with_margin};
 
 /// A minority's view may come this much later than the majority's. The
@@ -41,7 +41,9 @@ impl ViewDeadline {
             return;
         }
         // A lease can end before its time, for example if the arbiters' vote is given back.
-        self.due = self.due.map(|due| due.min(now + grace));
+        if !mutant!(DeadlineFromPlannedEnd) {
+            self.due = self.due.map(|due| due.min(now + grace));
+        }
         if lease.awaits_token() {
             // A ring with enough votes can end before it has granted a lease.
             self.due.get_or_insert(now + grace);

@@ -34,8 +34,7 @@ fn the_losing_half_fails_while_it_waits_for_the_arbiter() {
 
 #[test]
 fn the_half_with_the_arbiters_vote_breaks_up() {
-    let round = Round::with_faults(93_966_000_863, "split:1:27.630:0 deaf:1:9.381:5.238");
-    assert_eq!(round.play().map(|it| it.excuse), Ok(None));
+    plans::the_half_with_the_arbiters_vote_breaks_up();
 }
 
 #[test]

@@ -16,6 +16,7 @@ const LONG_SBD: u64 = 1;
 const NO_FENCING: u64 = 17;
 const PAIR_WITH_SHORT_SBD: u64 = 83;
 const FOUR_WITH_SHORT_SBD: u64 = 15;
+const FOUR_MIGRATED_WITH_SHORT_SBD: u64 = 23;
 const FIVE_WITH_SHORT_SBD: u64 = 10;
 
 fn play(cluster: u64, faults: &str) -> RoundResult {
@@ -73,6 +74,18 @@ pub(crate) fn the_losing_half_fails_while_it_waits_for_the_arbiter() {
         play(
             FOUR_WITH_SHORT_SBD,
             &format!("split:3:40:0 power:3:40:{start}"),
+        );
+    }
+}
+
+/// Node 2 gives the vote back when it loses node 1, which ends its lease early.
+pub(crate) fn the_half_with_the_arbiters_vote_breaks_up() {
+    for start in [4.8, 5.0, 5.2, 5.4, 5.6] {
+        let faults = format!("split:1:27.6:0 deaf:1:9.4:{start}");
+        let result = play(FOUR_MIGRATED_WITH_SHORT_SBD, &faults);
+        assert!(
+            result.evictions > 0 && result.lost.contains(&0),
+            "{result:?}"
         );
     }
 }
