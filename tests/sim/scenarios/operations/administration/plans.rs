@@ -380,6 +380,35 @@ pub(crate) fn nodes_that_were_listed_again_with_a_former_key_return_with_the_pre
     assert_eq!(copied, 1, "{tally}");
 }
 
+/// Node 1 cannot store the removal of node 2, so both meet again after a blackout. When node 2 has failed
+/// and the disk works, the files and votes are final. But the view still waits for the lease of node 2.
+pub(crate) fn a_removal_that_is_stored_while_the_view_waits_is_followed_by_a_change() {
+    let full_disk = Cut {
+        stage: Stage::Apply,
+        skips: 0,
+        after: Duration::ZERO,
+        fault: Fault::FullVar,
+        lasts: Duration::from_secs(20),
+    };
+    for end_ms in [11_200, 11_500, 11_800] {
+        let mut plan = Plan::of(
+            2,
+            &[
+                (0, Step::Cut(full_disk)),
+                (0, fault(1, Fault::PowerCut, 3400)),
+                (2000, change(0, Change::Remove(1))),
+                (5900, fault(1, Fault::Blackout, 3500)),
+                (9800, fault(1, Fault::PowerCut, 9000)),
+            ],
+        );
+        plan.file.version = 0;
+        plan.file.tie = Tie::Lowest;
+        plan.end = Duration::from_millis(end_ms);
+        let tally = plan_holds(&plan);
+        assert_eq!(tally.of("cut", "apply"), 1, "{tally}");
+    }
+}
+
 /// Node 3 is off, and gets most of the votes in the file of one member, or of both.
 pub(crate) fn a_reload_that_favours_absent_nodes_keeps_quorum() {
     for copies in [0, u8::MAX] {

@@ -158,6 +158,13 @@ impl Administrator {
             )
         })
         .or_else(|| {
+            // Until then, quorum may be that of the last ring, and commands are refused as busy.
+            lacks("one ring", "has not announced its ring", &|machine| {
+                let executive = self.world.nodes()[machine].executive.as_ref();
+                executive.is_some_and(|node| node.inspect().is_synchronised())
+            })
+        })
+        .or_else(|| {
             lacks("one file", "has or uses another file", &|machine| {
                 [self.file(machine), self.running(machine)] == [Some(file); 2]
             })
