@@ -140,7 +140,10 @@ fn a_damaged_record_is_reported_and_restored() {
         "doctor",
         &["has lost its record"],
     );
-    wait_metric(&pair.cluster, 1, &record_fault(&arbiter));
+    // The node that asks first sees the empty record, and may have filled it before the other asks.
+    let fault = record_fault(&arbiter);
+    let metrics = [1, 2].map(|number| pair.cluster.metrics(number)).concat();
+    assert!(metrics.lines().any(|line| line == fault), "{metrics}");
     pair.fail_over(Fault::Kill, 2);
     assert!(!run(&mut arbiter.command("list")).contains("damaged"));
 }

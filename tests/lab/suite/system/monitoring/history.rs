@@ -216,8 +216,9 @@ fn dashboard_and_alert_rules_use_metrics_of_a_real_daemon() {
         let used = names(&fs::read_to_string(path).expect("text"));
         let missing: Vec<_> = used.difference(&there).collect();
         // There are no clients and no arbiters here, and there may be no findings.
-        // `system::membership::arbiter` reads that metric.
+        // `system::membership` reads the arbiters' metrics.
         let absent = [
+            "corosync_arbiter_record_fault",
             "corosync_arbiter_up",
             "corosync_clients",
             "corosync_finding",
