@@ -1,5 +1,7 @@
 //! Checks what the arbiters' records mean for the next failover.
 
+use std::collections::BTreeSet;
+
 use api::{Arbiter, ArbiterStatus, NodeState};
 
 use super::found::Found;
@@ -8,12 +10,14 @@ use crate::{cause::Cause, problem::Severity::*, timeline::Timeline};
 pub(super) fn check(timeline: &Timeline<'_>, found: &mut Found) {
     let local = timeline.local;
     let is_restored = |it: &&Arbiter| it.has_just_lost_record() && !it.current.is_empty();
-    for address in local
-        .arbiters()
-        .iter()
+    // The first node that finds a record empty fills it, so the others may never notice.
+    let restored: BTreeSet<_> = timeline
+        .states()
+        .flat_map(NodeState::arbiters)
         .filter(is_restored)
         .filter_map(|it| it.addresses.first())
-    {
+        .collect();
+    for address in restored {
         let text = format!(
             "the arbiter {address} has lost its record within the last hour; the nodes have restored \
              it, but a node that is alone and without quorum cannot"

@@ -58,6 +58,14 @@ fn a_lost_record_is_a_warning_for_an_hour() {
 }
 
 #[test]
+fn a_lost_record_is_reported_if_only_another_node_has_seen_it() {
+    let mut cluster = pair(&[arbiter(&[1, 2])]);
+    let quorum = cluster.on(2).quorum.as_mut().unwrap();
+    quorum.device.as_mut().unwrap().arbiters[0].record_lost_ms = Some(1);
+    assert_eq!(cluster.findings(), [(Cause::RecordLost, Warning, vec![])]);
+}
+
+#[test]
 fn a_qdevice_is_worth_a_note_only_on_proxmox() {
     let on_proxmox = |mut cluster: Cluster| {
         let mut facts = cluster.facts(1);
