@@ -41,9 +41,11 @@ impl ViewDeadline {
             return;
         }
         // A lease can end before its time, for example if the arbiters' vote is given back.
-        if !mutant!(DeadlineFromPlannedEnd) {
-            self.due = self.due.map(|due| due.min(now + grace));
+        let mut latest = now + grace;
+        if mutant!(DeadlineFromPlannedEnd) {
+            latest = Instant::NEVER;
         }
+        self.due = self.due.map(|due| due.min(latest));
         if lease.awaits_token() {
             // A ring with enough votes can end before it has granted a lease.
             self.due.get_or_insert(now + grace);
