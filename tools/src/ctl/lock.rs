@@ -127,7 +127,7 @@ pub(super) fn register(job: &GuardedJob, daemon: &Daemon) -> Result<Exit, Failur
         }
     })?;
     drop(entry.release().wait());
-    supervisor.pass_on_interrupt(code);
+    supervisor.pass_on_interrupt();
     exit_with(code)
 }
 
@@ -201,7 +201,7 @@ impl GuardedJob {
         }
         // Otherwise the next command of a script could still find it taken.
         drop(guard.release().wait());
-        supervisor.pass_on_interrupt(code);
+        supervisor.pass_on_interrupt();
         exit_with(code)
     }
 

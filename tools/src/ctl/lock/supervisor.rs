@@ -36,6 +36,8 @@ pub(super) struct Supervisor {
     has_children: bool,
     /// The last signal that has asked this process to end.
     ending: Option<Signal>,
+    /// The child has died of SIGINT.
+    was_interrupted: bool,
 }
 
 struct CaughtSignal {
@@ -107,6 +109,7 @@ impl Supervisor {
             is_group_shared: false,
             has_children: false,
             ending: None,
+            was_interrupted: false,
         })
     }
 
@@ -139,6 +142,7 @@ impl Supervisor {
         if status.stopped() {
             return Some(Change::Stopped);
         }
+        self.was_interrupted = status.terminating_signal() == Some(SIGINT);
         let code = status
             .exit_status()
             .or(status.terminating_signal().map(|signal| 128 + signal))
@@ -151,10 +155,13 @@ impl Supervisor {
         self.ending.is_some()
     }
 
-    /// Ends this process by SIGINT if it has got that signal, and the command has died of it. A shell
-    /// stops its script at Ctrl-C only if the job ends in that way, whatever its exit status.
-    pub(super) fn pass_on_interrupt(&self, code: u8) {
-        if self.ending == Some(Signal::INT) && i32::from(code) == 128 + SIGINT {
+    /// Ends this process by SIGINT if the child has died of it. A shell stops its script at Ctrl-C
+    /// only if the job ends in that way, whatever its exit status.
+    ///
+    /// This process's own SIGINT is no guide: another thread catches it, perhaps after the child is
+    /// reaped.
+    pub(super) fn pass_on_interrupt(&self) {
+        if self.was_interrupted {
             drop(signal_hook::low_level::emulate_default_handler(SIGINT));
         }
     }

@@ -141,7 +141,11 @@ fn watch(pipe: i32, command: &[OsString]) -> io::Result<u8> {
         }
     }
     shut_down(&mut supervisor, &mut deadline);
-    Ok(match supervisor.kill_all() {
+    let outcome = supervisor.kill_all();
+    if code.is_some() {
+        supervisor.pass_on_interrupt();
+    }
+    Ok(match outcome {
         KillOutcome::Killed => code.unwrap_or(LOST),
         KillOutcome::Refused => code.unwrap_or(OUTLIVED),
     })

@@ -13,6 +13,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [] durations_take_units,
         [] the_child_of_a_command_gets_the_rest_of_the_session_to_shut_down,
         [] a_command_can_use_the_terminal,
+        [] a_job_dies_of_an_interrupt_if_its_command_does,
         [] a_server_outlasts_its_entry_and_is_registered_again,
         [sandbox::Need::PythonPackage] a_python_server_is_registered_again,
     ]
@@ -92,6 +93,19 @@ fn a_command_can_use_the_terminal() {
     // A script must stop, too, and not go on with its next step.
     type_until(&format!("bash -c '{job}; true'\nthree"), "got:three");
     type_until(ctrl_c, "status 130");
+}
+
+/// The holder gets no signal here, as if its own came too late.
+fn a_job_dies_of_an_interrupt_if_its_command_does() {
+    let cluster = one_node();
+    for (command, end) in [
+        ("kill -INT $$", Ended::Signal(Signal::INT.as_raw())),
+        ("exit 130", Ended::Exit(130)),
+    ] {
+        let script = format!("exec env --default-signal corosyncctl lock job -- sh -c '{command}'");
+        let mut job = shell(&cluster, 1, &script);
+        assert_eq!(job.process().wait(HANG), Some(end), "{command}");
+    }
 }
 
 fn a_server_outlasts_its_entry_and_is_registered_again() {
