@@ -97,8 +97,8 @@ impl Manager {
         });
     }
 
-    /// The node has to wait for its address, perhaps for ever. If the unit asks for it, this ends
-    /// the start, so that the units after it do not wait, too.
+    /// The node list needs DNS or an address of this machine, perhaps for ever. If the unit asks for
+    /// it, this ends the start, so that the units after it do not wait, too.
     pub(crate) fn waits_for_address(&self) {
         if std::env::var_os("COROSYNC_READY_WITHOUT_ADDRESS").is_some_and(|value| value == "yes") {
             self.ready();

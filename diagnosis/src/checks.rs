@@ -76,7 +76,9 @@ pub(crate) fn no_daemon(
     for error in &daemon.file_errors {
         if daemon.may_wait {
             let text = format!("a name or address is not available: {error}");
-            let check = "compare the node list with `ip -br addr` and `getent hosts NAME`";
+            let check = "compare the node list with `ip -br addr` and `getent hosts NAME`; a line \
+                         in /etc/hosts replaces DNS, and system.local_nodeid tells a node without \
+                         its address which one it is";
             found.add(Critical, Cause::Waits, [], text).check(check);
         } else {
             let text = format!("`corosync -t` fails on this node: {error}");
@@ -89,6 +91,13 @@ pub(crate) fn no_daemon(
     problem.check("see `systemctl status corosync` and `journalctl -u corosync -n 30`");
     if let Some(error) = &daemon.error {
         problem.text += error;
+    } else if daemon.may_wait && daemon.file_errors.is_empty() {
+        problem.text += "no daemon answers on this node, and reading its configuration hangs: a \
+                         name server does not answer, or the disk with the file or the key";
+        problem.check(
+            "try `getent hosts NAME` and `cksum /etc/corosync/*`; a line in /etc/hosts replaces \
+             DNS, and each member has a copy of the file and the key",
+        );
     } else if daemon.may_wait {
         // The daemon accepts clients only after it has found itself in the node list.
         problem.text += "no daemon answers on this node; if one was started, it waits for DNS or \

@@ -157,7 +157,7 @@ impl Sockets {
     }
 
     /// Whether any link works.
-    pub(super) fn any_open(&self) -> bool {
+    fn any_open(&self) -> bool {
         self.lacking.len() < self.wanted.iter().count()
     }
 
@@ -169,11 +169,10 @@ impl Sockets {
             .collect()
     }
 
-    /// Whether it is not known yet who has taken a port. It may be another daemon.
+    /// Whether no link works, and it is not known yet who has taken a port. It may be another daemon.
     pub(super) fn is_undecided(&self) -> bool {
-        self.lacking
-            .values()
-            .any(|unbound| matches!(unbound.failure, BindFailure::InUse(_)))
+        let is_unknown = |unbound: &Unbound| matches!(unbound.failure, BindFailure::InUse(_));
+        !self.any_open() && self.lacking.values().any(is_unknown)
     }
 
     /// Why the daemon must exit: no link works, and waiting will not help.
@@ -192,29 +191,9 @@ impl Sockets {
         })
     }
 
-    /// Describes what the node is waiting for when no link is up.
-    pub(super) fn awaited(&self) -> String {
-        let what = |unbound: &Unbound| match unbound.failure {
-            BindFailure::Missing => Some(format!(
-                "this node's address {}, which no interface has",
-                unbound.address.ip()
-            )),
-            BindFailure::Taken { uid } => Some(format!(
-                "this node's UDP port {}, which a process of user {uid} is using",
-                unbound.address.port()
-            )),
-            BindFailure::InUse(_) | BindFailure::Other(_) => None,
-        };
-        self.lacking
-            .values()
-            .filter_map(what)
-            .collect::<Vec<String>>()
-            .join(", or for ")
-    }
-
-    /// The links that are missing while others work, for the status line.
+    /// The links without a socket, for the status line.
     pub(super) fn trouble(&self) -> Option<String> {
-        if self.lacking.is_empty() || !self.any_open() {
+        if self.lacking.is_empty() {
             return None;
         }
         let links = self
@@ -333,17 +312,13 @@ mod tests {
     }
 
     #[test]
-    fn where_no_address_works_the_node_waits_for_those_that_may_come() {
+    fn where_no_address_works_the_node_goes_on_if_one_may_come() {
         let taken = UdpSocket::bind("127.0.0.1:0").expect("loopback is there");
         let taken = (taken.local_addr().expect("bound").to_string(), taken);
         let (mut endpoint, now) = (Endpoint::new(), Instant::ZERO);
         let mut sockets = Sockets::new(addresses(&[&taken.0, "192.0.2.77:0"]));
         sockets.open(now, &mut endpoint, |_| {});
         assert!(!sockets.any_open() && sockets.failure().is_none());
-        assert_eq!(
-            sockets.awaited(),
-            "this node's address 192.0.2.77, which no interface has"
-        );
         let mut sockets = Sockets::new(addresses(&[&taken.0]));
         sockets.open(now, &mut endpoint, |_| {});
         while sockets.is_undecided() {

@@ -1,5 +1,8 @@
-//! What a node needs before it looks for a ring: its stored state, and then a socket on one of its
-//! links. Until then it is outside any ring, but already serves clients.
+//! What a node needs before it looks for a ring: its stored state, and the certainty that no other
+//! daemon has its port. Until then it is outside any ring, but already serves clients.
+//!
+//! It needs no socket. A node whose address is wrong forms a ring of one, like a node whose cable is
+//! pulled, because the repair of that address can need a reload or forced quorum.
 
 use config::Config;
 use protocol::Instant;
@@ -33,7 +36,7 @@ enum Step {
     /// The state of its earlier incarnations. There is no time limit: a node that went on without
     /// its votes would overwrite them, and could help a second partition to quorum.
     State,
-    /// A socket on one of its links.
+    /// The outcome of its first attempt to bind.
     Socket { restored: Restored },
     /// Nothing.
     Nothing,
@@ -110,7 +113,7 @@ impl Startup {
         }
     }
 
-    /// Binds the missing sockets. With the first one, the node starts to look for its ring.
+    /// Binds the missing sockets. After the first attempt, the node looks for its ring.
     fn bind(&mut self, now: Instant, executor: &mut Executor<'_>) {
         executor.io.network.bind(now);
         let sockets = &mut executor.io.network.sockets;
@@ -118,17 +121,11 @@ impl Startup {
             if let Some(failed) = sockets.failure() {
                 return executor.shutdown.exit_now(failed.exit(executor.io.launch));
             }
-            if sockets.any_open() {
-                self.step = Step::Nothing;
-                executor.node.handle(now, NodeInput::Enter(restored));
-            } else if sockets.is_undecided() {
+            if sockets.is_undecided() {
                 return;
-            } else {
-                executor
-                    .node
-                    .handle(now, NodeInput::WaitFor(&sockets.awaited()));
-                executor.service.manager.waits_for_address();
             }
+            self.step = Step::Nothing;
+            executor.node.handle(now, NodeInput::Enter(restored));
         }
         for event in sockets.report(now) {
             executor.io.observer.note_own(&event);

@@ -9,7 +9,6 @@ use crate::node::{Cluster, PATIENCE};
 use corosync_client::{
     Guarantee, cmap,
     cpg::{Client, Event, GroupName, IterationKind, JOIN_INITIAL_TOTEM_CONF},
-    quorum, votequorum,
 };
 use rustix::{
     process::{Resource, Rlimit, Signal, Uid, getrlimit, kill_process, setrlimit},
@@ -350,54 +349,15 @@ fn a_state_file_of_corosync_is_a_note() {
 }
 
 #[test]
-fn a_node_waits_for_its_address_and_can_be_stopped_meanwhile() {
+fn a_node_without_its_address_forms_a_ring_of_one() {
     // TEST-NET-3 (RFC 5737): never on an interface.
     let cluster = Cluster::of(&["203.0.113.9"]);
     cluster.prepare(1, "one");
     let mut daemon = cluster.start("one");
-    daemon.told("STATUS=waiting for this node's address 203.0.113.9");
+    daemon.told("READY=1");
+    daemon.client().join(group()).expect("joined");
     daemon.signal(Signal::TERM);
     assert_eq!(daemon.wait().code(), Some(0));
-}
-
-#[test]
-fn programs_are_answered_while_a_node_waits_for_its_address() {
-    let cluster = Cluster::of(&["203.0.113.9"]);
-    let directory = cluster.prepare(1, "one");
-    let mut file = fs::OpenOptions::new()
-        .append(true)
-        .open(directory.join("corosync.toml"))
-        .expect("opened");
-    file.write_all(b"[quorum]\nprovider = \"corosync_votequorum\"\n")
-        .expect("written");
-    let daemon = cluster.start("one");
-    daemon.told("STATUS=waiting for this node's address 203.0.113.9");
-
-    let instance = cluster.instance("one");
-    let instance = Some(instance.as_str());
-    let quorum = quorum::Client::connect(instance).expect("connected");
-    assert!(
-        !quorum.quorate().expect("answered"),
-        "one of one node would have quorum in a ring"
-    );
-    let votes = votequorum::Client::connect(instance)
-        .expect("connected")
-        .info(0)
-        .expect("answered");
-    assert_eq!((votes.expected_votes, votes.total_votes), (1, 0));
-    let map = cmap::Client::connect(instance).expect("connected");
-    let reason = map.get("runtime.quorum.pending").expect("answered");
-    assert!(
-        reason
-            .as_str()
-            .is_some_and(|reason| reason.contains("203.0.113.9")),
-        "{reason:?}"
-    );
-    let groups = daemon
-        .client()
-        .iterate(IterationKind::All, None)
-        .expect("answered");
-    assert!(groups.is_empty(), "{groups:?}");
 }
 
 #[test]
@@ -435,14 +395,15 @@ fn a_port_that_another_user_has_taken_is_waited_for() {
     let squatter = std::thread::spawn(squat).join().expect("no panic");
     cluster.prepare(1, "one");
     let daemon = cluster.start("one");
-    let status = daemon.told("STATUS=waiting for this node's UDP port");
-    assert!(status.contains("user 65534"), "{status}");
+    while !daemon.told("STATUS=").contains("no socket for link 0") {}
     assert!(
         daemon.client().iterate(IterationKind::All, None).is_ok(),
         "clients are served"
     );
     drop(squatter);
-    daemon.told("READY=1");
+    while daemon.told("STATUS=").contains("no socket for link 0") {}
+    let error = UdpSocket::bind(("127.0.0.1", port)).expect_err("the daemon has it now");
+    assert_eq!(error.kind(), std::io::ErrorKind::AddrInUse);
 }
 
 #[test]

@@ -17,7 +17,8 @@ pub(super) fn check(timeline: &Timeline<'_>, known: &[&Problem], found: &mut Fou
     let local = timeline.local;
     if let Some(wait @ Wait::Start { .. }) = &local.ring.waits_for {
         let text = format!("not in a ring: {wait}");
-        let check = "see `journalctl -u corosync -n 30`; the daemon keeps trying";
+        let check = "see `findmnt` and `dmesg`; if that disk is lost, give the daemon an empty state \
+                     directory and restart it: the node then counts as reinstalled";
         found
             .add(Critical, Cause::Waits, [local.node], text)
             .check(check);

@@ -98,7 +98,8 @@ fn host_network(
         }
         NetworkFaultKind::NoAddress => {
             problem.text = format!("{state}: no interface {has} its address");
-            "compare `ip -br addr` with the address in the node list"
+            "compare `ip -br addr` with the address in the node list; the link starts when the \
+             address is there, or when a reload brings the right one"
         }
         NetworkFaultKind::Unknown => {
             problem.text = format!("{state}: its interface {is} not usable");

@@ -137,12 +137,12 @@ fn a_daemon_that_stays_busy_is_given_up_with_what_its_node_waits_for() {
         "{code}: {said}"
     );
 
-    let address = "this node's address 10.77.0.1, which no interface has";
+    let awaited = "this node's stored state in /var/lib/corosync/ringid_1";
     daemon.admin.local.ring.waits_for = Some(api::Wait::Start {
-        what: address.to_owned(),
+        what: awaited.to_owned(),
     });
     let (code, _, said) = outcome(&daemon.tool(TOOL, &["-R", "--timeout", "0"]));
-    assert_eq!((code, said), (6, format!("{busy}waiting for {address}\n")));
+    assert_eq!((code, said), (6, format!("{busy}waiting for {awaited}\n")));
 }
 
 #[test]

@@ -1,17 +1,18 @@
 //! `corosync.service` beside pmxcfs.
 
 use lab::{
+    Network,
     proxmox::{Setup, Testbed},
     sandbox::Test,
     system_tests,
 };
 
-use super::{FREEZE_PMXCFS, MACHINES, THAW_PMXCFS};
+use super::{FREEZE_PMXCFS, MACHINES, THAW_PMXCFS, idle_cluster};
 
 pub(super) fn tests() -> Vec<Test> {
     system_tests![
         [MACHINES] the_daemon_neither_sees_nor_needs_the_cluster_file_system,
-        [MACHINES] a_missing_address_does_not_hold_up_the_boot,
+        [MACHINES] a_node_without_its_address_is_forced_and_its_file_repaired,
     ]
 }
 
@@ -36,16 +37,29 @@ fn the_daemon_neither_sees_nor_needs_the_cluster_file_system() {
     bed.recover();
 }
 
-fn a_missing_address_does_not_hold_up_the_boot() {
-    let mut bed = Testbed::start(Setup::new(1));
-    bed.mark_faulty(1);
+/// A new router has given both nodes other addresses.
+fn a_node_without_its_address_is_forced_and_its_file_repaired() {
+    let mut bed = idle_cluster(Setup::new(2));
+    let moves = [1, 2].map(|node| [Network::address(node), Network::address(node + 100)]);
+    bed.machines.run_on(&[1, 2], "systemctl stop corosync");
+    for (node, [old, new]) in (1..).zip(moves) {
+        let renumber =
+            format!("ip address del {old}/24 dev eth0; ip address add {new}/24 dev eth0");
+        bed.run(node, &format!("{renumber}; systemctl start corosync"));
+    }
+
+    bed.run(1, "pvecm expected 1");
+    bed.await_condition(1, "touch /etc/pve/is_writable");
+    let edits = moves.map(|[old, new]| format!("s/_addr: {old}$/_addr: {new}/"));
+    bed.save_edit(1, &edits.join(";"));
+    bed.await_condition(1, &format!("ss -uln | grep -F {}:", moves[0][1]));
+    bed.run(1, "cat /etc/pve/corosync.conf >/shared/repaired.conf");
     bed.run(
-        1,
-        "set -- $(ip -4 -brief address show scope global | sed 's/@[^ ]*//') &&
-         ip address del $3 dev $1 && systemctl restart corosync &&
-         systemctl status corosync | grep waiting && ip address add $3 dev $1",
+        2,
+        "cat /shared/repaired.conf >/etc/corosync/corosync.conf && corosync-cfgtool -R",
     );
-    bed.recover();
+    bed.await_condition(2, "diff /shared/repaired.conf /etc/pve/corosync.conf");
+    bed.await_condition(2, "rm /etc/pve/is_writable");
 }
 
 const IS_HIDDEN: &str = "cd /proc/$(systemctl show --property=MainPID --value corosync)/root/etc &&

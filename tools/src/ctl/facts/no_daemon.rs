@@ -87,7 +87,7 @@ fn check(directory: &Path) -> (Vec<String>, bool) {
                 problems.may_pass(),
             )
         }
-        // A name server does not answer. The daemon needs the same answer.
+        // A name server or a disk does not answer. The daemon needs the same answer.
         Err(_) => (Vec::new(), true),
     }
 }

@@ -48,14 +48,9 @@ fn the_address_is_missing_at_the_start() {
             &format!("sed -i s/{}/10.77.9.1/ {CONF}", Network::address(1)),
         );
         machines.run(1, "ip address add 10.77.9.1/24 dev eth0");
-        let has_continued = continues_boot(&machines);
-        if flavour == Flavour::Ours {
-            site::restart_with(&machines, "Type=exec");
-            assert!(continues_boot(&machines));
-        }
-        has_continued
+        continues_boot(&machines)
     });
-    assert_eq!(has_continued, [true, false]);
+    assert_eq!(has_continued, [true, true]);
 }
 
 fn pacemaker_is_started_without_a_configuration() {

@@ -1,19 +1,25 @@
-//! The start of a real daemon whose node has no address yet: every tool answers at once, ours and
-//! Debian's, and the node comes into its ring when the address is there.
+//! The start of a real daemon without its address or its disk. Each lack has a way out, and `doctor`
+//! names it.
 
 use std::{
+    fs,
     path::{Path, PathBuf},
     process::{Command, Stdio},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
-use lab::{Cluster, Flavour, HANG, Network, Spec, eventually, sandbox, system_tests};
+use lab::{
+    ClientOptions, Cluster, Flavour, HANG, Network, Spec, StateFault, eventually, sandbox,
+    system_tests,
+};
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
-    use sandbox::Need::DebianCorosync;
+    use sandbox::Need::{DebianCorosync, Libcpg};
     system_tests![
         [] a_restart_does_not_wait_for_a_stopped_node_that_was_removed_from_the_file,
-        [DebianCorosync] every_tool_answers_before_a_node_has_its_address_and_its_ring,
+        [DebianCorosync] a_node_without_its_address_serves_every_tool_and_joins_when_it_comes,
+        [Libcpg] a_node_without_its_address_is_forced_and_reloaded_onto_another,
+        [DebianCorosync] every_tool_answers_while_the_state_directory_hangs_and_an_empty_one_helps,
         [] a_node_that_only_its_address_identifies_waits_for_it,
     ]
 }
@@ -44,71 +50,20 @@ fn a_restart_does_not_wait_for_a_stopped_node_that_was_removed_from_the_file() {
     }
 }
 
-/// Tools that corosync has, too, with a part of what they must print on node 1.
-const TOOLS: [(&str, &[&str], &str); 4] = [
-    ("corosync-quorumtool", &["-s"], "Quorate:          No"),
-    ("corosync-cfgtool", &["-s"], "10.77.0.1"),
-    (
-        "corosync-cmapctl",
-        &["runtime.quorum.pending"],
-        "this node's address 10.77.0.1",
-    ),
-    ("corosync-cpgtool", &[], "Group Name"),
-];
-
-fn every_tool_answers_before_a_node_has_its_address_and_its_ring() {
-    let mut cluster = Cluster::new(Spec {
-        flavour: Flavour::Ours,
-        ..Spec::default()
-    });
+fn a_node_without_its_address_serves_every_tool_and_joins_when_it_comes() {
+    let mut cluster = stopped_cluster();
     change_address(&cluster, "del");
     for number in 1..=3 {
-        let section = "\n[quorum]\nprovider = \"corosync_votequorum\"\n";
-        // Without its address, the node is found by its number.
-        let system = format!("[system]\nlocal_nodeid = {number}\n");
-        cluster
-            .node(number)
-            .edit_config(|text| text.replace("[system]\n", &system) + section);
         cluster.start_node(number);
     }
-    for number in 2..=3 {
-        cluster.node_mut(number).wait_ready();
-    }
-    cluster
-        .node(1)
-        .wait_log("no interface has this node's address yet");
-
-    let mut longest = Duration::ZERO;
-    for (tool, arguments, expected) in TOOLS {
-        for program in [
-            PathBuf::from("/usr/sbin").join(tool),
-            sandbox::program(tool),
-        ] {
-            let (answer, took) = ask(&cluster, &program, arguments);
-            assert!(answer.contains(expected), "{}: {answer}", program.display());
-            longest = longest.max(took);
-        }
-    }
-    let (status, took) = ask(&cluster, &sandbox::program("corosyncctl"), &["status"]);
-    assert!(
-        status.contains("waiting for this node's address 10.77.0.1"),
-        "{status}"
-    );
-    println!("the slowest tool took {} ms", longest.max(took).as_millis());
-    assert!(
-        !cluster.node_mut(1).is_ready_within(Duration::ZERO),
-        "it is in no ring"
-    );
+    cluster.node_mut(1).wait_ready();
+    cluster.wait_quorum(&[2, 3]);
+    ask_every_tool(&cluster);
+    wait_for_doctor(&cluster, "or when a reload brings the right one");
 
     change_address(&cluster, "add");
-    cluster.node_mut(1).wait_ready();
-    let quorumtool = sandbox::program("corosync-quorumtool");
-    let whole = eventually(HANG, || {
-        let (answer, _) = ask(&cluster, &quorumtool, &["-s"]);
-        (answer.contains("Nodes:            3") && answer.contains("Quorate:          Yes"))
-            .then_some(())
-    });
-    assert!(whole.is_some(), "{}", cluster.node(1).log());
+    cluster.wait_ring(&[1, 2, 3]);
+    cluster.wait_quorum(&[1, 2, 3]);
 
     let working_directory =
         PathBuf::from(format!("/proc/{}/cwd", cluster.node_mut(1).daemon().pid()));
@@ -117,6 +72,114 @@ fn every_tool_answers_before_a_node_has_its_address_and_its_ring() {
         (working_directory.read_link().ok()? == state).then_some(())
     });
     assert!(is_there.is_some(), "{:?}", working_directory.read_link());
+}
+
+fn a_node_without_its_address_is_forced_and_reloaded_onto_another() {
+    let mut cluster = stopped_cluster();
+    change_address(&cluster, "del");
+    let (old, new) = (
+        Network::address(1).to_string(),
+        Network::address(101).to_string(),
+    );
+    let add = ["address", "add", &format!("{new}/24"), "dev", "eth0"];
+    assert!(cluster.run_on(1, "ip", add).status.success());
+    cluster.start_node(1);
+    cluster.node_mut(1).wait_ready();
+    let succeed = |cluster: &Cluster, tool, arguments: &[&str]| {
+        let output = cluster.run_on(1, sandbox::program(tool), arguments);
+        assert!(output.status.success(), "{tool}: {output:?}");
+    };
+
+    succeed(&cluster, "corosync-quorumtool", &["-e", "1"]);
+    cluster.wait_quorum(&[1]);
+    let mut client = cluster.client(1, &ClientOptions::default());
+    client.wait_for_last_ring(&[1]);
+    succeed(&cluster, "corosync-cfgtool", &["-R"]);
+
+    for number in 1..=3 {
+        cluster
+            .node(number)
+            .edit_config(|text| text.replace(&old, &new));
+    }
+    succeed(&cluster, "corosync-cfgtool", &["-R"]);
+    for number in [2, 3] {
+        cluster.start_node(number);
+    }
+    client.wait_for_last_ring(&[1, 2, 3]);
+    cluster.wait_quorum(&[1, 2, 3]);
+}
+
+fn every_tool_answers_while_the_state_directory_hangs_and_an_empty_one_helps() {
+    let mut cluster = stopped_cluster();
+    cluster.node_mut(1).break_state(StateFault::Hanging);
+    for number in 1..=3 {
+        cluster.start_node(number);
+    }
+    cluster.wait_quorum(&[2, 3]);
+    wait_for_doctor(&cluster, "give the daemon an empty state directory");
+    ask_every_tool(&cluster);
+    let status = ask(&cluster, &sandbox::program("corosyncctl"), &["status"]);
+    assert!(
+        status.contains("waiting for this node's stored state"),
+        "{status}"
+    );
+    assert!(
+        !cluster.node_mut(1).is_ready_within(Duration::ZERO),
+        "it is in no ring"
+    );
+
+    cluster.node_mut(1).terminate();
+    cluster.node_mut(1).wait_end();
+    cluster
+        .node(1)
+        .edit_config(|text| text.replace("/state\"", "/empty\""));
+    fs::create_dir(cluster.node(1).directory().join("empty")).expect("make a directory");
+    cluster.start_node(1);
+    cluster.wait_quorum(&[1, 2, 3]);
+}
+
+/// Three nodes that have had quorum. Each knows its number without its address.
+fn stopped_cluster() -> Cluster {
+    let mut cluster = Cluster::start(Spec::with_quorum());
+    cluster.wait_quorum(&[1, 2, 3]);
+    for number in 1..=3 {
+        let node = cluster.node_mut(number);
+        node.terminate();
+        node.wait_end();
+        let system = format!("[system]\nlocal_nodeid = {number}\n");
+        node.edit_config(|text| text.replace("[system]\n", &system));
+    }
+    cluster
+}
+
+/// Asks the tools that corosync has, too, on node 1 without quorum: Debian's and ours.
+fn ask_every_tool(cluster: &Cluster) {
+    for (tool, arguments, expected) in [
+        ("corosync-quorumtool", &["-s"][..], "Quorate:          No"),
+        ("corosync-cfgtool", &["-s"], "10.77.0.1"),
+        ("corosync-cmapctl", &["nodelist."], "10.77.0.1"),
+        ("corosync-cpgtool", &[], "Group Name"),
+    ] {
+        for program in [
+            PathBuf::from("/usr/sbin").join(tool),
+            sandbox::program(tool),
+        ] {
+            let answer = ask(cluster, &program, arguments);
+            assert!(answer.contains(expected), "{}: {answer}", program.display());
+        }
+    }
+}
+
+fn wait_for_doctor(cluster: &Cluster, advice: &str) {
+    let doctor = || {
+        ask(
+            cluster,
+            &sandbox::program("corosyncctl"),
+            &["doctor", "--json"],
+        )
+    };
+    let is_given = eventually(HANG, || doctor().contains(advice).then_some(()));
+    assert!(is_given.is_some(), "{}", doctor());
 }
 
 fn a_node_that_only_its_address_identifies_waits_for_it() {
@@ -148,11 +211,9 @@ fn change_address(cluster: &Cluster, action: &str) {
     assert!(status.success(), "ip addr {action} {address}");
 }
 
-/// Runs a tool on node 1. Returns what it prints, and how long it took. A tool that hangs is
-/// killed.
-fn ask(cluster: &Cluster, program: &Path, arguments: &[&str]) -> (String, Duration) {
+/// Runs a tool on node 1, and returns what it prints. A tool that hangs is killed.
+fn ask(cluster: &Cluster, program: &Path, arguments: &[&str]) -> String {
     let limit = HANG.as_secs().to_string();
-    let start = Instant::now();
     let mut command = cluster.command(1, "timeout");
     command
         .arg(limit)
@@ -160,8 +221,5 @@ fn ask(cluster: &Cluster, program: &Path, arguments: &[&str]) -> (String, Durati
         .args(arguments)
         .stdout(Stdio::piped());
     let output = command.output().expect("run timeout, a part of coreutils");
-    (
-        String::from_utf8_lossy(&output.stdout).into_owned(),
-        start.elapsed(),
-    )
+    String::from_utf8_lossy(&output.stdout).into_owned()
 }
