@@ -55,7 +55,7 @@ impl World {
         self.wait_until(
             "not everything is delivered",
             bound,
-            Self::not_delivered,
+            |world| world.not_delivered().or_else(|| world.unsent()),
             |world| world.progress(&rings),
         )
     }
@@ -327,6 +327,14 @@ impl World {
         }
         self.undelivered()
             .map(|(message, process)| format!("{message} is not delivered to {process}"))
+    }
+
+    /// A node that has messages to send, as text. They may be those of a client that has ended.
+    fn unsent(&self) -> Option<String> {
+        self.nodes().iter().find_map(|node| {
+            let bytes = node.executive.as_ref()?.inspect().ring().queued_bytes();
+            (bytes > 0).then(|| format!("{} has {bytes} bytes to send", node.identity.name))
+        })
     }
 
     /// The last message of a connected client that the client itself has not delivered.

@@ -231,3 +231,21 @@ fn eight_nodes_order_everything() {
     world.run_for(Duration::from_secs(3));
     world.finish();
 }
+
+/// The end of a process follows its messages, which can take longer than the wait for late datagrams.
+#[test]
+fn the_queued_messages_of_a_dead_client_are_sent_and_then_its_end() {
+    let mut options = Options::default();
+    options.quality.delay = Duration::from_millis(40);
+    (options.netmtu, options.max_messages) = (576, 5);
+    let mut world = World::started(seed!(), ["a", "b", "c"], options);
+    world.run_until_operational();
+    let sender = world.clients().find(|it| it.node == 0 && !it.watcher);
+    let sender = sender.expect("each node has a client").id;
+    world.sends("a", 8, 60_000, Guarantee::Agreed);
+    world.run_for(Duration::from_millis(100));
+    world.kill_client(sender);
+    let killed = world.now();
+    world.finish();
+    assert!(world.now().since(killed) > world.options.timing.settle_max());
+}
