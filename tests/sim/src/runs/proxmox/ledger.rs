@@ -1,6 +1,9 @@
 //! What the replicas have stored and acknowledged.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use protocol::Instant;
 
@@ -52,6 +55,8 @@ pub(super) struct Ledger {
     /// Each database is an earlier one and a write.
     steps: Vec<(Database, Write)>,
     positions: BTreeMap<(Database, Write), usize>,
+    /// The last multicast of each write, and when the first daemon delivered that.
+    deliveries: BTreeMap<Write, (Reverse<usize>, Instant)>,
     /// The nodes that have stored each write when it was delivered.
     pub(super) stored: BTreeSet<(Write, usize)>,
     pub(super) acknowledged: Vec<Acknowledgement>,
@@ -65,6 +70,13 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
+    /// A daemon has delivered a write. pmxcfs may send one again, with a higher `multicast` number.
+    pub(super) fn note_delivery(&mut self, write: Write, multicast: usize, at: Instant) {
+        let delivery = (Reverse(multicast), at);
+        let known = self.deliveries.entry(write).or_insert(delivery);
+        *known = delivery.min(*known);
+    }
+
     /// A node stores a write. Returns its new database.
     pub(super) fn store(&mut self, node: usize, database: Database, write: Write) -> Database {
         self.stored.insert((write, node));
@@ -130,7 +142,8 @@ impl Ledger {
     }
 
     /// If `database` lacks an acknowledged write, returns where the history has forked: the first
-    /// such write, and the first acknowledged one on the other branch. The older one comes first.
+    /// such write, and the first acknowledged one on the other branch. The one that was delivered
+    /// earlier comes first: a write can wait in a stalled daemon, and its result in a hung pmxcfs.
     pub(super) fn fork(&self, database: Database) -> Option<[&Acknowledgement; 2]> {
         let first = |is_chosen: &dyn Fn(&Write) -> bool| {
             let chosen = self.acknowledged.iter().filter(|it| is_chosen(&it.write));
@@ -141,7 +154,7 @@ impl Ledger {
         let common = self.writes(lost.database);
         let rival = first(&|write| kept.contains(write) && !common.contains(write));
         let mut fork = [lost, rival.unwrap_or(lost)];
-        fork.sort_by_key(|it| it.write.sent);
+        fork.sort_by_key(|it| self.deliveries[&it.write].1);
         Some(fork)
     }
 }

@@ -158,11 +158,11 @@ impl Process {
         if !world.is_open(client) {
             self.close_group(world);
         }
-        let Some(Event::Cpg(event)) = world.read_event(client) else {
+        let Some((written, Event::Cpg(event))) = world.read_timed_event(client) else {
             return false;
         };
         if matches!(self.group, Membership::Joined(_)) {
-            self.on_event(client, event, around);
+            self.on_event(client, written, event, around);
         } else if matches!(event, cpg::Event::ConfigurationChange { .. }) {
             self.group = Membership::Left(client);
         }
@@ -182,7 +182,13 @@ impl Process {
         }
     }
 
-    fn on_event(&mut self, client: ClientId, event: cpg::Event, around: &mut Surroundings) {
+    fn on_event(
+        &mut self,
+        client: ClientId,
+        written: Instant,
+        event: cpg::Event,
+        around: &mut Surroundings,
+    ) {
         let Surroundings {
             world,
             ledger,
@@ -203,7 +209,11 @@ impl Process {
                 message: mut head,
                 ..
             } => {
-                let message = messages[head.split_off(HEAD_BYTES).get_u32() as usize];
+                let position = head.split_off(HEAD_BYTES).get_u32() as usize;
+                let message = messages[position];
+                if let Message::Write(write) = message {
+                    ledger.note_delivery(write, position, written);
+                }
                 assert_eq!(head, message.head()[..], "unchanged: {message:?}");
                 world.tell(|| format!("pmxcfs {} reads {message:?}", self.node));
                 self.replica
