@@ -38,6 +38,7 @@ pub(super) fn tests() -> Vec<Test> {
             [MACHINES] power_fencing_protects_a_pair_with_an_arbiter,
             [MACHINES] diskless_sbd_protects_three_nodes_with_fast_detection,
             [MACHINES] diskless_sbd_protects_a_pair_with_fast_detection,
+            [MACHINES] diskless_sbd_protects_a_cluster_that_delays_its_transitions,
             [MACHINES] a_start_after_a_crash_does_not_wait_for_a_fence_agent,
             [MACHINES] promotion_after_a_crash_is_as_soon_as_with_corosync_by_default,
             [MACHINES] promotion_after_a_crash_is_as_soon_as_with_corosync_with_a_long_token,
@@ -59,6 +60,18 @@ fn diskless_sbd_protects_a_pair_with_an_arbiter() {
 
 fn diskless_sbd_protects_a_pair_with_qdevice() {
     survive(Setup::new(DisklessSbd, Qdevice), &[&[Kill], &[Cut, Kill]]);
+}
+
+/// The fencer's head start does not depend on this setting, because sbd's countdown needs no
+/// transition.
+fn diskless_sbd_protects_a_cluster_that_delays_its_transitions() {
+    let setup = Setup::new(DisklessSbd, ThreeNodes);
+    on_testbed(setup, |testbed| {
+        testbed.operate(1, "crm_attribute --name transition-delay --update 12s")?;
+        let failover = trial(testbed, setup, &[Cut])?;
+        assert!(failover.is_some(), "the resource has moved");
+        Ok(())
+    });
 }
 
 fn diskless_sbd_protects_three_nodes_with_fast_detection() {
