@@ -60,6 +60,7 @@ mod ring_id;
 mod session;
 mod setting_value;
 mod state;
+mod terminal;
 mod time;
 
 use std::collections::BTreeMap;
@@ -69,7 +70,7 @@ use serde::{Deserialize, Serialize};
 pub use self::{
     cause::*, command::*, dlm::*, event::*, event_text::*, history::*, holder::*, host::*,
     network::*, prediction::*, remedy::*, rights::*, ring_id::*, session::*, setting_value::*,
-    state::*, time::*,
+    state::*, terminal::*, time::*,
 };
 
 /// The name of the API's abstract Unix socket. `instance` is `system.ipc_instance`.

@@ -9,9 +9,10 @@
 
 use std::fmt;
 
-/// Defines [`Remedy`] with its texts, and from the same list [`RemedyKind`].
+/// Defines [`Remedy`] with its texts, and from the same list [`RemedyKind`]. `[quote field]` after a
+/// text quotes that field for a shell.
 macro_rules! remedies {
-    ($($(#[$doc:meta])* $kind:ident $word:literal $({ $($field:ident: $type:ty),* })? => $text:literal)*) => {
+    ($($(#[$doc:meta])* $kind:ident $word:literal $({ $($field:ident: $type:ty),* })? => $text:literal $([quote $quoted:ident])?)*) => {
         /// A change that repairs a fault. `Display` gives the instruction, in which each command
         /// stands between backticks.
         #[derive(Clone, Debug, Eq, PartialEq)]
@@ -36,7 +37,10 @@ macro_rules! remedies {
         impl fmt::Display for Remedy {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 match self {
-                    $(Self::$kind $({ $($field),* })? => write!(f, $text),)*
+                    $(Self::$kind $({ $($field),* })? => {
+                        $(let $quoted = crate::shell_word($quoted);)?
+                        write!(f, $text)
+                    })*
                 }
             }
         }
@@ -187,7 +191,7 @@ remedies! {
     /// The key file does not exist.
     ProvideKeyFile "provide_key_file" { path: String } =>
         "copy it from another node, or if no node has one, run `corosync-keygen -k {path}` on one \
-         node only"
+         node only" [quote path]
     /// The key could not be rotated when a node was removed.
     RotateAfterRemoval "rotate_after_removal" =>
         "when all remaining nodes are members, run `corosyncctl key rotate` on one of them"
@@ -197,7 +201,7 @@ remedies! {
          SSH, and run `corosyncctl reload`"
     /// A stranger has used an invitation.
     RemoveIntruder "remove_intruder" { name: String } =>
-        "disconnect that machine, and run `corosyncctl node remove {name}` on a member"
+        "disconnect that machine, and run `corosyncctl node remove {name}` on a member" [quote name]
     /// An invitation may have been disclosed.
     RevokeInvitation "revoke_invitation" =>
         "run `corosyncctl node revoke NAME` on the node that has issued it"
@@ -215,6 +219,7 @@ remedies! {
     /// An arbiter is listed, but its machine does not have its key.
     ReplaceArbiter "replace_arbiter" { address: String } =>
         "if the machine or the invitation was lost, repeat the command with `--replace {address}`"
+        [quote address]
     /// The DLM runs on a node whose daemon should stop.
     StopDlm "stop_dlm" =>
         "unless pacemaker manages the DLM, stop the users of any lockspaces there (unmount GFS2, \

@@ -454,7 +454,7 @@ fn with_key(
                 return Some(Protection::Cleartext);
             }
             let mut hint = Remedy::ProvideKeyFile {
-                path: format!("{:?}", path.to_string_lossy()),
+                path: path.to_string_lossy().into_owned(),
             }
             .to_string();
             if keyfile.is_given() && !path.starts_with(directory) {

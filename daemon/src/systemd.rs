@@ -107,7 +107,10 @@ impl Manager {
 
     /// Sets the line that `systemctl status` shows.
     pub(crate) fn status(&self, line: &str) {
-        self.tell(&format!("STATUS={}", line.replace(char::is_control, " ")));
+        self.tell(&format!(
+            "STATUS={}",
+            line.replace(api::is_unprintable, " ")
+        ));
     }
 
     /// Reports that the node is leaving the cluster.

@@ -147,7 +147,7 @@ pub(crate) fn guide(section: &str, page: &str) -> String {
 
 /// Removes control characters: texts come from other nodes, and must not inject terminal escapes.
 pub fn printable(text: &str) -> String {
-    text.replace(char::is_control, " ")
+    text.replace(api::is_unprintable, " ")
 }
 
 #[cfg(test)]

@@ -402,7 +402,7 @@ fn a_key_file_that_cannot_be_used_is_a_problem_beside_the_others() {
         "{found:?}"
     );
     assert!(
-        found[0].ends_with("run `corosync-keygen -k \"/k\"` on one node only"),
+        found[0].ends_with("run `corosync-keygen -k /k` on one node only"),
         "{found:?}"
     );
     assert!(found[1].starts_with("c:11:8: join is 0"), "{found:?}");

@@ -68,6 +68,7 @@ fn disk(node: u32, host: &Host, found: &mut Found) {
     } else {
         return;
     };
+    let directory = api::shell_word(directory);
     problem.check_there(format!(
         "see `df -h {directory}`, `findmnt -T {directory}` and `dmesg`"
     ));

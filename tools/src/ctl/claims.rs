@@ -68,7 +68,7 @@ pub(super) fn leader(options: &Leader, daemon: &Daemon, as_json: bool) -> Result
         format!("process {} on node {}\n", leader.pid, leader.node)
     } else {
         // Another user's value must not control the terminal, or pass for several lines.
-        leader.value.replace(char::is_control, " ") + "\n"
+        leader.value.replace(api::is_unprintable, " ") + "\n"
     };
     print(as_json, &leader, &line)?;
     Ok(Exit::Done)

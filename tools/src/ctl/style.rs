@@ -38,7 +38,7 @@ impl Tone {
     /// terminal escapes.
     pub(super) fn of(self, text: impl Display) -> Span {
         Span {
-            text: text.to_string().replace(char::is_control, " "),
+            text: text.to_string().replace(api::is_unprintable, " "),
             tone: self,
         }
     }

@@ -32,7 +32,7 @@ pub(crate) fn an_unencrypted_cluster_gets_a_key() {
         );
         let key = |node| cluster.node(node).directory().join("authkey");
         for node in PAIR {
-            let path = format!("\"{}\"", key(node).display());
+            let path = key(node).display().to_string();
             follow(
                 daemon,
                 &errors(cluster, node),
