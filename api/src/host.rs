@@ -19,7 +19,7 @@ pub struct Host {
     pub cpu_ms: u64,
     /// Whether it has real-time priority. `None` if the configuration does not ask for that.
     pub is_real_time: Option<bool>,
-    /// Whether its memory is locked.
+    /// Whether its memory is locked. `None` if the configuration does not ask for that.
     pub is_memory_locked: Option<bool>,
     /// Its own end of each link.
     pub sockets: Vec<Socket>,

@@ -89,6 +89,7 @@ pub(crate) fn check(
         sched_rr: system.boolean("sched_rr").value,
         sched_rr_priority: system.integer("sched_rr_priority").narrow(),
         nice: nice(&system, report),
+        lock_memory: system.boolean("lock_memory").value,
     };
 
     let cluster = cluster?;

@@ -390,6 +390,8 @@ pub struct SystemSettings {
     /// `priority`: the nice value without `sched_rr`, from -20 to 19. With 0, as in corosync, it is
     /// not changed.
     pub nice: i32,
+    /// `lock_memory`: whether the daemon keeps its memory locked.
+    pub lock_memory: bool,
 }
 
 /// Settings of the history and the metrics.

@@ -23,8 +23,13 @@ pub(crate) enum Unlocked {
     Refused(#[from] io::Error),
 }
 
-/// Gives this thread the configured priority, or the nearest one that the kernel grants.
+/// Gives this thread the configured priority, or the nearest one that the kernel grants. Ends the
+/// memory lock if it is not wanted: it began before the settings and the key were read.
 pub(crate) fn apply(system: &SystemSettings) {
+    if !system.lock_memory {
+        // This cannot fail on Linux.
+        let _ = rustix::mm::munlockall();
+    }
     if !system.sched_rr {
         if system.nice != 0 && set_nice(system.nice) != system.nice {
             let wanted = system.nice;

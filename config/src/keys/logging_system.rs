@@ -169,6 +169,14 @@ pub(super) static SYSTEM: Section = Section {
             .shared()
             .absent("the nice value is not changed", "0")
             .at_restart(field!(system.nice)),
+        /// Whether the daemon locks its memory. Without that, swapping can stall it, and can write
+        /// the cluster key to disk. Turn it off where the lock is refused, as in many containers, to
+        /// end the warning of corosyncctl doctor and its alert.
+        boolean("lock_memory")
+            .local()
+            .or("true")
+            .ours()
+            .at_restart(field!(system.lock_memory)),
         /// How clients exchange requests and events with the daemon: through shared memory ("shm",
         /// the same as "native") or through sockets.
         choice("qb_ipc_type", &["native", "shm", "socket"])

@@ -145,7 +145,9 @@ fn process(node: u32, host: &Host, found: &mut Found) {
                     cluster key to disk";
         found
             .add(Warning, Cause::NotLocked, [node], text)
-            .check_there(limits);
+            .check_there(format!(
+                "{limits}; if they cannot be raised, see system.lock_memory in `man corosync.toml`"
+            ));
     }
     if host.late.contains(&Check::Files) {
         let text = "the check of its configuration file has not finished in time";
