@@ -40,6 +40,8 @@ pub struct Host {
     pub state_dir: String,
     /// Why writes to it fail at present.
     pub state_error: Option<String>,
+    /// Why the file with its stored votes could not be used when the daemon started.
+    pub votes_error: Option<String>,
     /// Why a destination of the log cannot be opened.
     pub log_error: Option<String>,
     /// The configuration in use.

@@ -182,6 +182,8 @@ causes! {
     Clocks "clocks" => Other
     /// The state directory cannot be written.
     StateDir "state_dir" => Other
+    /// A daemon has found its stored votes damaged.
+    VotesDamaged "votes_damaged" => Other
     /// The state directory is nearly full.
     StateDirSpace "state_dir_space" => Other
     /// The state directory is slow.

@@ -138,7 +138,7 @@ pub fn with_remedy(state: &VoteState, obstacle: &Obstacle) -> String {
     if !without_vote.is_empty() {
         let _ = write!(
             text,
-            "; no votes are stored for {} (new or reinstalled)",
+            "; no votes are stored for {} (new, reinstalled, or its file `votes` is damaged)",
             list(&without_vote)
         );
     }

@@ -22,6 +22,7 @@ pub(super) fn check(timeline: &Timeline<'_>, found: &mut Found) {
     for state in timeline.states() {
         disk(state.node, &state.host, found);
         process(state.node, &state.host, found);
+        damaged_votes(state, found);
         volatile(state, found);
         shared_interface(state, found);
         hung_clients(state, found);
@@ -72,6 +73,25 @@ fn disk(node: u32, host: &Host, found: &mut Found) {
     problem.check_there(format!(
         "see `df -h {directory}`, `findmnt -T {directory}` and `dmesg`"
     ));
+}
+
+fn damaged_votes(state: &NodeState, found: &mut Found) {
+    let (Some(error), Some(quorum)) = (&state.host.votes_error, &state.quorum) else {
+        return;
+    };
+    let (severity, outcome) = if quorum.without_vote.contains(&state.node) || !state.view.is_quorate
+    {
+        let outcome = "its vote counts again when all nodes are present, or once it has joined a \
+                       partition with quorum";
+        (Warning, outcome)
+    } else {
+        (Note, "it has its vote again")
+    };
+    let file = format!("{}/votes", state.host.state_dir);
+    let text = format!("the daemon could not use {file} when it started ({error}): {outcome}");
+    found
+        .add(severity, Cause::VotesDamaged, [state.node], text)
+        .check_there("look for errors of the disk in `journalctl -k`");
 }
 
 fn hung_clients(state: &NodeState, found: &mut Found) {

@@ -112,6 +112,35 @@ fn a_fault_of_one_node_is_found_with_its_node() {
 }
 
 #[test]
+fn a_damaged_file_with_votes_is_named_and_is_a_warning_until_the_vote_is_back() {
+    let mut cluster = Cluster::new(3);
+    let host = &mut cluster.on(2).host;
+    host.state_dir = "/var/lib/corosync".to_owned();
+    host.votes_error = Some("its content is damaged".to_owned());
+    assert_eq!(cluster.findings(), [(Cause::VotesDamaged, Note, vec![2])]);
+    quorum(cluster.on(2)).without_vote = vec![2];
+    assert_eq!(
+        cluster.findings(),
+        [(Cause::VotesDamaged, Warning, vec![2])]
+    );
+    let text = cluster.diagnose().findings.remove(0).problem.text;
+    assert!(text.contains("/var/lib/corosync/votes"), "{text}");
+}
+
+#[test]
+fn a_directory_with_a_space_is_one_word_in_the_advice() {
+    let mut cluster = Cluster::new(3);
+    cluster.on(2).host.state_dir = "/srv/my state".to_owned();
+    disk(cluster.on(2)).free_bytes = Some(1);
+    assert!(remedies(&cluster.facts(1)).contains("`df -h '/srv/my state'`"));
+}
+
+#[test]
+fn a_name_cannot_reverse_the_rest_of_a_line() {
+    assert_eq!(crate::printable("a\u{202e}b\u{2066}ü"), "a b ü");
+}
+
+#[test]
 fn a_fault_that_several_nodes_have_is_listed_once() {
     let mut cluster = Cluster::new(3);
     [1, 3]

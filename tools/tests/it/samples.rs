@@ -166,7 +166,7 @@ fn full_state() -> Value {
     let host = json!({
         "is_real_time": true, "is_memory_locked": true, "sockets": [{ "address": address }],
         "network": [{ "link": 0, "address": "192.0.2.1", "interface": "eth0", "detour": "eth1", "fault": { "kind": "no_carrier" } }],
-        "clients": [{}], "hung_clients": [{}], "state_error": "text", "log_error": "text", "config": { "key": "text", "restart_needed": ["text"] },
+        "clients": [{}], "hung_clients": [{}], "state_error": "text", "votes_error": "text", "log_error": "text", "config": { "key": "text", "restart_needed": ["text"] },
         "disk": { "free_bytes": 1, "write_us": 2, "error": "text" }, "files": files, "late": ["disk"],
     });
     let event = json!({
