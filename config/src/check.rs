@@ -383,7 +383,8 @@ fn protection(
     if !encrypted && !hashed {
         return unprotected(location, &cleartext, is_local, report);
     }
-    if let name @ ("aes128" | "aes192") = cipher.value.as_str() {
+    if encrypted && cipher.value != "aes256" {
+        let name = &cipher.value;
         let message = format!("crypto_cipher {name} is treated as aes256 (AES-256-GCM)");
         cipher.note(report, message);
     }

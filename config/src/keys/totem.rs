@@ -15,6 +15,23 @@ use super::{
 };
 use crate::settings::Config;
 
+/// The names with a mode are those that corosync 3.2 takes from knet.
+const CIPHERS: &[&str] = &[
+    "aes256",
+    "aes192",
+    "aes128",
+    "none",
+    "aes-256-cbc",
+    "aes-192-cbc",
+    "aes-128-cbc",
+    "aes-256-ctr",
+    "aes-192-ctr",
+    "aes-128-ctr",
+    "aes256-ctr",
+    "aes192-ctr",
+    "aes128-ctr",
+];
+
 pub(super) static TOTEM: Section = Section {
     doc: "The ring and its links. All nodes of a cluster must have the same values.",
     keys: rows!(&[
@@ -164,10 +181,10 @@ pub(super) static TOTEM: Section = Section {
         .theirs("65536")
         .any_number()
         .at_restart(field!(executive.links.netmtu)),
-        /// "aes256" encrypts and authenticates every packet with AES-256-GCM. "aes192" and "aes128"
-        /// are treated as "aes256", with a note in the log. With "none", packets are not encrypted;
+        /// "aes256" encrypts and authenticates every packet with AES-256-GCM. The other names of
+        /// AES are treated as "aes256", with a note in the log. With "none", packets are not encrypted;
         /// crypto_hash then decides whether they are authenticated. corosync's default is "none".
-        choice("crypto_cipher", &["aes256", "aes192", "aes128", "none"])
+        choice("crypto_cipher", CIPHERS)
             .or("\"aes256\"")
             .theirs("\"none\"")
             .never_reloads(SPLITS_CLUSTER)

@@ -382,7 +382,9 @@ fn weak_protection_needs_the_right_words() {
     assert_eq!(
         problems("[totem]\ncrypto_cipher = \"des\"\n"),
         [
-            "c:10:17: crypto_cipher is \"des\", but must be \"aes256\" or \"aes192\" or \"aes128\" or \"none\""
+            "c:10:17: crypto_cipher is \"des\", but must be \"aes256\" or \"aes192\" or \"aes128\" or \"none\" or \
+             \"aes-256-cbc\" or \"aes-192-cbc\" or \"aes-128-cbc\" or \"aes-256-ctr\" or \"aes-192-ctr\" or \
+             \"aes-128-ctr\" or \"aes256-ctr\" or \"aes192-ctr\" or \"aes128-ctr\""
         ]
     );
 }
