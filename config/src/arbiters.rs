@@ -18,6 +18,7 @@ use data_encoding::HEXLOWER_PERMISSIVE as HEX;
 use protocol::arbiter::{ArbiterKeyId, ArbiterSecret, PORT};
 
 use crate::{
+    address,
     diagnostic::quoted,
     durable,
     host_lookup::Host,
@@ -104,6 +105,12 @@ impl FromStr for ListedArbiter {
     type Err = String;
 
     fn from_str(word: &str) -> Result<Self, String> {
+        let (_, addresses) = word.split_once('@').unwrap_or_default();
+        for text in addresses.split_terminator(',') {
+            if parse_address(text).is_none() {
+                address::check_with_port(text)?;
+            }
+        }
         let parsed = word.split_once('@').and_then(|(id, addresses)| {
             let id = HEX.decode(id.as_bytes()).ok()?.try_into().ok()?;
             Some(Self {
@@ -231,5 +238,7 @@ mod tests {
         {
             assert!(parse(text).is_err(), "{text}");
         }
+        let error = parse(&format!("{ID}@192.0.2.3/24")).unwrap_err();
+        assert!(error.contains("without a prefix"), "{error}");
     }
 }

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, fmt, path::Path, sync::Arc};
 
+use crate::pasted::is_hidden;
+
 /// A position in a file. Lines and columns start at one; columns count characters.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Location {
@@ -272,14 +274,14 @@ impl From<Report> for Diagnostics {
     }
 }
 
-/// Escapes control characters, which could otherwise send commands to a terminal.
+/// Escapes the characters that a reader would not see, or that could send commands to a terminal.
 fn printable(message: String) -> String {
-    if !message.contains(char::is_control) {
+    if !message.contains(is_hidden) {
         return message;
     }
     let mut line = String::with_capacity(message.len());
     for character in message.chars() {
-        if character.is_control() {
+        if is_hidden(character) {
             line.extend(character.escape_default());
         } else {
             line.push(character);
@@ -291,10 +293,9 @@ fn printable(message: String) -> String {
 /// Quotes a value from the file for a message, and shortens it after 64 characters.
 pub(crate) fn quoted(text: &str) -> String {
     const CHARS_MAX: usize = 64;
-    if text.chars().nth(CHARS_MAX).is_none() {
-        return format!("\"{text}\"");
-    }
-    format!("\"{}…\"", text.chars().take(CHARS_MAX).collect::<String>())
+    let shown = printable(text.chars().take(CHARS_MAX).collect());
+    let more = text.chars().nth(CHARS_MAX).map_or("", |_| "…");
+    format!("\"{shown}{more}\"")
 }
 
 #[cfg(test)]

@@ -36,6 +36,7 @@ use crate::{
         toml_syntax,
         tree::{Content, Dialect, Scalar, Table},
     },
+    pasted::is_hidden,
     settings::{Config, NodeSettings},
 };
 
@@ -74,9 +75,7 @@ pub fn check_key(key: &str) -> Result<(), EditError> {
 /// # Errors
 /// See [`EditError`].
 pub fn check_node_name(name: &str) -> Result<(), EditError> {
-    if name.is_empty()
-        || name.contains(|letter: char| letter.is_whitespace() || letter.is_control())
-    {
+    if name.is_empty() || name.contains(|letter: char| letter == ' ' || is_hidden(letter)) {
         return Err(EditError::Value(format!(
             "{} cannot be a node name: use one word, such as its host name",
             quoted(name)

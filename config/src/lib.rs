@@ -8,6 +8,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod address;
 pub mod arbiters;
 mod check;
 mod cmap_entries;
@@ -23,6 +24,7 @@ pub mod keyfile;
 pub mod keys;
 mod loader;
 mod parser;
+mod pasted;
 pub mod replace;
 pub mod sbd;
 pub mod selection;
@@ -38,6 +40,7 @@ pub use host_lookup::Host;
 pub use loader::{
     conflicting_file, find, load, load_for_reload, next_file, parse, parse_on, text_of,
 };
+pub use parser::document::FILE_BYTES_MAX;
 pub use settings::{
     ClusterSettings, Config, ExecutiveConfig, FileChoice, IpcSettings, IpcTransport, LogLevel,
     LoggingSettings, NodeSettings, ObserveSettings, Subsystem, SystemSettings, Timestamp,

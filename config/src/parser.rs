@@ -7,6 +7,7 @@ pub(crate) mod file;
 mod lines;
 pub(crate) mod scalar;
 pub(crate) mod setting;
+mod toml_mistakes;
 pub(crate) mod toml_syntax;
 pub(crate) mod tree;
 pub(crate) mod uidgid;

@@ -11,6 +11,7 @@ mod links;
 mod quorum;
 mod real_world;
 mod reloadable;
+mod typed;
 
 use std::{
     io,

@@ -10,6 +10,7 @@ use super::tree::{Content, Item, Scalar, Table, excess};
 use crate::{
     diagnostic::{Location, Report, quoted},
     keys::full_name,
+    pasted,
 };
 
 /// Alternative names that corosync accepts: a key, or one value of a key, that has another name in
@@ -139,6 +140,29 @@ pub(crate) fn is_only_comments(text: &str) -> bool {
     first_statement(text).is_none()
 }
 
+/// The message for a line that belongs to neither syntax, but to another language.
+pub(super) fn foreign_line(line: &str) -> Option<&'static str> {
+    if line.starts_with("```") {
+        return Some("this line is Markdown, and was copied with the example: delete it");
+    }
+    let is_comment = line.starts_with(';') || line.starts_with("//") || line.starts_with("/*");
+    is_comment.then_some("a comment must begin with `#`")
+}
+
+/// The message for a line that is neither a key nor the beginning or the end of a section.
+fn not_a_statement(line: &str) -> String {
+    if let Some(message) = foreign_line(line) {
+        message.to_owned()
+    } else if line.starts_with('[') || line.contains('=') {
+        "this is the syntax of corosync.toml; corosync.conf uses `section {` and `key: value`"
+            .to_owned()
+    } else if let Some(character) = pasted::find(line) {
+        format!("this line has {character}: type it again")
+    } else {
+        "expected `section {`, `key: value` or `}`".to_owned()
+    }
+}
+
 fn is_word(text: &str) -> bool {
     !text.is_empty()
         && text
@@ -184,17 +208,14 @@ impl<'t> Reader<'_, 't> {
         if text.is_empty() || text.starts_with('#') {
             return;
         }
-        if text == "}" {
+        if let Some(rest) = text.strip_prefix('}') {
+            self.after_brace(line, '}', rest);
             return self.close(line, text);
         }
-        let Some(at) = text.find([':', '{']) else {
-            let message = if text.starts_with('[') || text.contains('=') {
-                "this is the syntax of corosync.toml; corosync.conf uses `section {` and `key: \
-                 value`"
-            } else {
-                "expected `section {`, `key: value` or `}`"
-            };
-            return self.broken(&line.location(text), message.to_owned());
+        // The colon in `ring0_addr = 2001:db8::1` does not end a key.
+        let is_name = |at: &usize| !text[..*at].contains('=');
+        let Some(at) = text.find([':', '{']).filter(is_name) else {
+            return self.broken(&line.location(text), not_a_statement(text));
         };
         let (name, rest) = text.split_at(at);
         if rest.starts_with('{') {
@@ -209,13 +230,16 @@ impl<'t> Reader<'_, 't> {
 
     fn begin(&mut self, line: &Line<'_, 't>, name: &'t str, rest: &str) {
         let location = line.location(name);
-        if !is_word(name) {
+        if name.is_empty() {
+            let message = "`{` must follow the name of its section, on the same line";
+            self.broken(&location, message.to_owned());
+        } else if !is_word(name) {
             self.broken(
                 &location,
                 format!("{} is not a valid section name", quoted(name)),
             );
-        } else if let Some(more) = rest.get(1..).map(str::trim).filter(|more| !more.is_empty()) {
-            self.broken(&line.location(more), "unexpected text after `{`".to_owned());
+        } else {
+            self.after_brace(line, '{', &rest[1..]);
         }
         let parent = self.open.last().map_or("", |open| open.path.as_str());
         if self.too_deep > 0 {
@@ -235,6 +259,20 @@ impl<'t> Reader<'_, 't> {
                 items: Vec::new(),
             },
         });
+    }
+
+    /// Reports any text that follows a brace.
+    fn after_brace(&mut self, line: &Line<'_, 't>, brace: char, rest: &str) {
+        let rest = rest.trim();
+        let message = match rest.chars().next() {
+            None => return,
+            Some('#') => "a comment needs its own line".to_owned(),
+            Some(_) => format!(
+                "unexpected {} after `{brace}`, which must end its line",
+                quoted(rest)
+            ),
+        };
+        self.broken(&line.location(rest), message);
     }
 
     fn close(&mut self, line: &Line<'_, 't>, text: &str) {

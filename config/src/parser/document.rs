@@ -21,7 +21,7 @@ use crate::{
 
 /// Maximum file size in bytes. A list of 128 nodes needs about ten thousand. The worst invalid file
 /// of this size is rejected in about 90 ms.
-pub(crate) const FILE_BYTES_MAX: usize = 1 << 18;
+pub const FILE_BYTES_MAX: usize = 1 << 18;
 
 /// Determines the syntax of a file: by its name if that ends in `.toml` or `.conf`, otherwise by
 /// its text.
@@ -34,9 +34,12 @@ pub(crate) fn dialect_of(path: &Path, text: &str) -> Dialect {
     }
 }
 
-/// The error message for a file that uses the other syntax.
+/// The error message for a file that uses the other syntax, or other line endings.
 fn other_syntax(dialect: Dialect, text: &str) -> Option<&'static str> {
     match dialect {
+        _ if text.trim_end().contains('\r') && !text.contains('\n') => {
+            Some("the lines of this file end with CR alone: save it with LF or CRLF")
+        }
         Dialect::Toml if conf_syntax::is_text_of_it(text) => Some(
             "this file has the syntax of corosync.conf: rename it to end in .conf, or convert it \
              with `corosyncctl convert`",

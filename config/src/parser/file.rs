@@ -27,15 +27,20 @@ pub(crate) fn read_text(path: &Path) -> io::Result<String> {
     if bytes.len() > FILE_BYTES_MAX {
         return Err(invalid(format!("it has more than {FILE_BYTES_MAX} bytes")));
     }
+    let not_text = |offset: usize| {
+        let byte = offset + 1;
+        invalid(format!("it is not UTF-8 text: byte {byte} is wrong"))
+    };
+    // A NUL is valid UTF-8, but no text has one. UTF-16 has many.
+    if let Some(offset) = bytes.iter().position(|byte| *byte == 0) {
+        return Err(not_text(offset));
+    }
     String::from_utf8(bytes).or_else(|error| {
         let offset = error.utf8_error().valid_up_to();
         let text = text_in_any_set(error.as_bytes());
         match dialect_of(path, &text) {
             Dialect::Conf => Ok(text),
-            Dialect::Toml => Err(invalid(format!(
-                "it is not UTF-8 text: byte {} is wrong",
-                offset + 1
-            ))),
+            Dialect::Toml => Err(not_text(offset)),
         }
     })
 }

@@ -7,8 +7,10 @@ use toml::de::{DeInteger, DeValue};
 
 use super::tree::Scalar;
 use crate::{
+    address,
     diagnostic::quoted,
     keys::{Key, Kind, MapType, Unit},
+    pasted,
 };
 
 /// A valid value of the file.
@@ -82,9 +84,53 @@ impl From<Value> for Meaning {
 
 /// Converts a value to the type of its key. The error is the message for the user.
 pub(crate) fn convert(key: &Key, scalar: Scalar<'_>) -> Result<Meaning, String> {
-    match scalar {
+    let mut meaning = match scalar {
         Scalar::Typed(value) => typed(key, value).map(Meaning::from),
-        Scalar::Text(text) => lenient(key, text),
+        Scalar::Text(text) => lenient(key, text).map_err(|problem| match is_quoted(text) {
+            true => format!("write the value of {} without quotes", key.name),
+            false => problem,
+        }),
+    }?;
+    // Only a note, because a cluster that runs with such a name must keep it.
+    if let Some(Value::Text(text) | Value::Account(Account::Name(text))) = &meaning.value
+        && matches!(key.kind, Kind::Text { .. } | Kind::Path | Kind::Account)
+        && let Some(stray) = stray_part(text)
+    {
+        let note = format!("{}: {stray} part of the value", key.name);
+        meaning.correction.get_or_insert(note);
+    }
+    Ok(meaning)
+}
+
+fn is_quoted(text: &str) -> bool {
+    text.starts_with(['"', '\''])
+}
+
+/// What is probably not meant to be in a name or a path, as the subject of a sentence.
+fn stray_part(text: &str) -> Option<String> {
+    if is_quoted(text) {
+        Some("the quotes are".to_owned())
+    } else if let Some(last @ (';' | ',' | ' ')) = text.chars().next_back() {
+        Some(format!("the last character, \"{last}\", is"))
+    } else {
+        pasted::find(text).map(|character| format!("{character} is"))
+    }
+}
+
+/// The message for a value without quotes that is not valid TOML: how to write it, or why that
+/// would not help.
+pub(super) fn explain_bare(key: &Key, text: &str) -> String {
+    let name = key.name;
+    match from_text(key, text) {
+        Ok(Value::Boolean(truth)) => {
+            format!("{name} must be true or false: write `{name} = {truth}`")
+        }
+        Ok(Value::Integer(number)) => format!("write the number alone: `{name} = {number}`"),
+        Ok(Value::Text(text) | Value::Account(Account::Name(text))) => {
+            format!("put the value in quotes: `{name} = {}`", quoted(&text))
+        }
+        Err(problem) if !matches!(key.kind, Kind::Boolean) => problem,
+        _ => unexpected(key, &quoted(text)),
     }
 }
 
@@ -97,6 +143,10 @@ pub(crate) fn absolute(directory: &Path, path: &str) -> PathBuf {
 /// Converts a typed value of `corosync.toml`.
 fn typed(key: &Key, value: &DeValue<'_>) -> Result<Value, String> {
     match (key.kind, value) {
+        // The parser lets `0x` pass.
+        (_, DeValue::Integer(number)) if number.as_str().is_empty() => {
+            Err(unexpected(key, "a prefix without digits"))
+        }
         (Kind::Integer { min, max, unit }, DeValue::Integer(number)) => {
             integer(key, whole(number), min, max, unit).map(Value::Integer)
         }
@@ -251,7 +301,11 @@ pub(crate) fn from_text(key: &Key, text: &str) -> Result<Value, String> {
         Kind::Choice(choices) => choice(key, usual(text, choices), choices).map(Value::Text),
         Kind::Text { bytes_max } => plain(key, text, bytes_max).map(Value::Text),
         Kind::Path => plain(key, text, PATH_BYTES_MAX).map(Value::Text),
-        Kind::Address => plain(key, text, ADDRESS_BYTES_MAX).map(Value::Text),
+        Kind::Address => {
+            let text = plain(key, text, ADDRESS_BYTES_MAX)?;
+            address::check(&text).map_err(|problem| format!("{} {problem}", key.name))?;
+            Ok(Value::Text(text))
+        }
         Kind::Dscp => dscp(key, text).map(Value::Integer),
         Kind::Account => account(key, text).map(Value::Account),
         Kind::TieBreaker => tie_breaker(key, text).map(Value::Text),

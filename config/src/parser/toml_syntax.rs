@@ -14,6 +14,7 @@ use toml_parser::{
 use super::{
     conf_syntax,
     lines::Lines,
+    toml_mistakes,
     tree::{Content, DEPTH_MAX, Item, Scalar, Table, excess},
 };
 use crate::{
@@ -172,18 +173,18 @@ fn report_syntax(lines: &Lines<'_>, problems: &[toml::de::Error], report: &mut R
             continue;
         }
         report.syntax_error(&start, || {
-            let line = lines.line(start.line).trim();
+            let line = lines.line(start.line);
+            let section = if header == 0 { "" } else { lines.line(header) };
+            if let Some(cause) = toml_mistakes::explain(section, line, start.column - 1) {
+                return cause;
+            }
+            let line = line.trim();
             let excerpt = lines
                 .text
                 .get(span.clone())
                 .map(str::trim)
                 .filter(|text| !text.is_empty());
             match (excerpt, problem.message()) {
-                _ if conf_syntax::looks_like_it(line) => {
-                    "this is the syntax of corosync.conf; corosync.toml uses `[section]` and `key \
-                     = value`"
-                        .to_owned()
-                }
                 (Some(_), "duplicate key") if is_one_of_several(line) => {
                     format!(
                         "this section can occur more than once: write each header as `[{line}]`, \

@@ -190,7 +190,7 @@ fn every_line_of_broken_syntax_is_reported_and_the_rest_is_read_all_the_same() {
             "c:16:2: this is the syntax of corosync.toml; corosync.conf uses `section {` and `key: value`",
             "c:17:2: missing key name before `:`",
             "c:18:2: warning: unknown section `more` has no effect",
-            "c:18:9: unexpected text after `{`",
+            "c:18:9: unexpected \"token: 5\" after `{`, which must end its line",
             "c:20:9: note: merge is 0, which selects the default",
             "c:22:1: section `end` is not closed: missing `}`",
             "c:22:1: warning: unknown section `end` has no effect",
