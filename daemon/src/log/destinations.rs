@@ -38,6 +38,7 @@ use tracing_subscriber::{
 
 use super::{
     format::{Line, Prefix, SharedNames},
+    journal::Journal,
     threshold,
     writer::{Descriptors, Flush, Open, Writer},
 };
@@ -256,7 +257,12 @@ impl Opened {
             } else {
                 syslog_level
             };
-            let entries: Open = Box::new(|| Ok(Box::new(Syslog::connect(JOURNAL_SOCKET)?)));
+            let entries: Open = Box::new(|| {
+                Ok(Box::new(Journal {
+                    socket: Syslog::connect(JOURNAL_SOCKET)?,
+                    stream: io::stderr(),
+                }))
+            });
             let prefix = Prefix::Journal {
                 facility: settings.syslog_facility,
             };

@@ -4,7 +4,10 @@
 //! An entry has one line for each field (systemd's native journal protocol). A line with the field
 //! `event` gets the `MESSAGE_ID` of that kind of event.
 
-use std::fmt::{self, Debug};
+use std::{
+    fmt::{self, Debug},
+    io::{self, Write},
+};
 
 use api::EventKind;
 use tracing::{
@@ -14,6 +17,36 @@ use tracing::{
 use tracing_subscriber::fmt::format::Writer;
 
 use super::escape::escape;
+
+/// The two ways into the journal.
+///
+/// The unit mounts the journal's socket into the daemon's view of `/run`. After a restart of
+/// `systemd-journald.socket`, that is still the old socket, and only the stream works.
+#[derive(Debug)]
+pub(super) struct Journal<Socket, Stream> {
+    /// Takes whole entries.
+    pub(super) socket: Socket,
+    /// Standard error, which takes a priority and a message, but no fields.
+    pub(super) stream: Stream,
+}
+
+impl<Socket: Write, Stream: Write> Write for Journal<Socket, Stream> {
+    fn write(&mut self, entry: &[u8]) -> io::Result<usize> {
+        if self.socket.write_all(entry).is_err() {
+            let entry = String::from_utf8_lossy(entry);
+            let field = |name| entry.lines().find_map(|line| line.strip_prefix(name));
+            let priority = field("PRIORITY=").unwrap_or_default();
+            let message = field("MESSAGE=").unwrap_or_default();
+            let line = format!("<{priority}>{message}\n");
+            self.stream.write_all(line.as_bytes())?;
+        }
+        Ok(entry.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
 
 /// The fields of a log line.
 #[derive(Debug, Default)]
@@ -129,5 +162,25 @@ pub(crate) const fn message_id(kind: EventKind) -> &'static str {
         EventKind::DiskWorks => "8f3cb1640a4e4db083cf1e5ae339c6ab",
         EventKind::EventsMissing => "c9aa73e8faa74af0b0ae124093bc394b",
         EventKind::Unknown => "",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::format::{Prefix, tests::logged};
+
+    #[test]
+    fn an_entry_that_the_socket_refuses_goes_to_the_stream_as_one_line() {
+        let entry = logged(Prefix::Journal { facility: 3 }, || {
+            tracing::warn!(node = 3, "a\nb\u{202e}c");
+        });
+        let mut journal = Journal {
+            // Each write to an empty slice fails.
+            socket: &mut [0u8; 0][..],
+            stream: Vec::new(),
+        };
+        journal.write_all(entry.as_bytes()).expect("written");
+        assert_eq!(journal.stream, b"<4>a\\nb\\u{202e}c node=3\n");
     }
 }

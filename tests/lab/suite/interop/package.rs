@@ -20,6 +20,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [Machines(&[])] an_installation_reports_configuration_errors_and_restarts_no_daemon,
         [Machines(&[])] paths_that_the_unit_hides_are_found_before_a_takeover,
         [Machines(&[])] the_unit_keeps_a_compromised_daemon_from_running_commands_as_root,
+        [Machines(&[])] the_log_survives_a_restart_of_the_journals_socket,
         [Machines(&[])] root_is_not_misled_by_files_that_the_daemon_can_write,
         [Machines(&[])] a_key_that_was_copied_by_another_user_does_not_stop_the_start,
         [Machines(&[])] keys_that_corosync_accepts_do_not_stop_a_takeover,
@@ -374,6 +375,18 @@ fn the_unit_keeps_a_compromised_daemon_from_running_commands_as_root() {
             .map(|n| n.to_string())
             .collect::<Vec<_>>()
             .join(" ")
+    );
+}
+
+fn the_log_survives_a_restart_of_the_journals_socket() {
+    let machine = Machine::boot(&[]);
+    machine.0.install_daemon();
+    machine.start_daemon();
+    machine.run("systemctl restart systemd-journald.socket && systemctl start systemd-journald");
+    machine.run("corosync-cfgtool -R");
+    machine.0.wait(
+        1,
+        "journalctl -u corosync -p info..info -o cat | grep -i reloaded",
     );
 }
 
