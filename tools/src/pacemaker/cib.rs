@@ -94,6 +94,7 @@ impl Cib {
         for element in root.descendants() {
             match element.tag_name().name() {
                 "cluster_property_set" => cib.add_properties(element),
+                "node_state" if is_deleted_remote(element) => {}
                 "node_state" => cib.add_node(element, value(root, "dc-uuid")),
                 "ticket_state" => {
                     let state = element
@@ -171,6 +172,22 @@ impl Cib {
     }
 }
 
+/// Whether this is the state of a remote or guest node that no resource defines. Pacemaker keeps it
+/// until `crm_node --remove`.
+fn is_deleted_remote(state: Node<'_, '_>) -> bool {
+    let name = value(state, "uname");
+    let defines_it = |element: Node<'_, '_>| match element.tag_name().name() {
+        "primitive" => value(element, "id") == name,
+        "nvpair" => value(element, "name") == "remote-node" && value(element, "value") == name,
+        // Its nodes are BUNDLE-0, BUNDLE-1 and so on.
+        "bundle" => name
+            .rsplit_once('-')
+            .is_some_and(|(bundle, _)| bundle == value(element, "id")),
+        _ => false,
+    };
+    is_true(value(state, "remote_node")) && !state.document().descendants().any(defines_it)
+}
+
 pub(super) fn parse_xml(text: &str) -> Result<Document<'_>, Failure> {
     Document::parse(text)
         .map_err(|error| Failure::new(format_args!("cannot read pacemaker's answer: {error}")))
@@ -195,7 +212,7 @@ mod tests {
       <configuration><crm_config>
         <cluster_property_set id="cib-bootstrap-options"><nvpair id="a" name="maintenance-mode" value="Off"/></cluster_property_set>
         <cluster_property_set id="corosync-maintenance"><nvpair id="ours" name="maintenance-mode" value="true"/></cluster_property_set>
-      </crm_config></configuration>
+      </crm_config><resources><primitive id="far" type="remote"/></resources></configuration>
       <status>
         <node_state id="1" uname="alpha" crmd="online" join="member"><transient_attributes><instance_attributes>
           <nvpair name="site" value="a&amp;b"/><nvpair name="#feature-set" value="3"/><nvpair name="shutdown" value="0"/>
@@ -217,6 +234,34 @@ mod tests {
         assert_eq!(Vec::from_iter(cib.members), ["stopped"]);
         assert_eq!(Vec::from_iter(cib.remote), ["far"]);
         assert_eq!(cib.controller.as_deref(), Some("beta"));
+    }
+
+    #[test]
+    fn a_remote_node_counts_only_while_a_resource_defines_it() {
+        let guest = r#"<primitive id="vm"><meta_attributes>
+            <nvpair name="remote-node" value="web-0"/></meta_attributes></primitive>"#;
+        for (resources, is_defined) in [
+            (
+                r#"<group><primitive id="web-0" template="remote"/></group>"#,
+                true,
+            ),
+            (guest, true),
+            (r#"<bundle id="web"/>"#, true),
+            (r#"<primitive id="web"/><bundle id="db"/>"#, false),
+            ("", false),
+        ] {
+            let text = format!(
+                r#"<cib><configuration><resources>{resources}</resources></configuration><status>
+                <node_state id="web-0" uname="web-0" remote_node="true" in_ccm="true"/></status></cib>"#
+            );
+            let cib = Cib::parse(&text).unwrap();
+            assert_eq!(
+                cib.objection_to_maintenance().is_some(),
+                is_defined,
+                "{resources}"
+            );
+            assert_eq!(cib.members.contains("web-0"), is_defined, "{resources}");
+        }
     }
 
     #[test]

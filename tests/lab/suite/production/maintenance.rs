@@ -26,7 +26,7 @@ pub(super) fn tests() -> Vec<Test> {
             [MACHINES] a_pair_with_qdevice_and_diskless_sbd_migrates_upgrades_and_rolls_back,
             [MACHINES] takeover_and_rollback_wait_as_long_as_the_token_timeout_needs,
             [MACHINES] two_node_with_an_sbd_disk_migrates_upgrades_and_rolls_back,
-            [MACHINES] a_remote_node_prevents_a_takeover_but_no_restart,
+            [MACHINES] a_remote_node_prevents_a_takeover_until_it_is_deleted_and_no_restart,
             [MACHINES] a_node_that_does_not_return_from_its_restart_has_handed_the_resource_over,
         ]);
     }
@@ -277,7 +277,7 @@ fn a_node_that_does_not_return_from_its_restart_has_handed_the_resource_over() {
 
 /// Nothing answers at the remote node's address, but the attempt to connect gives it a state in the
 /// CIB.
-fn a_remote_node_prevents_a_takeover_but_no_restart() {
+fn a_remote_node_prevents_a_takeover_until_it_is_deleted_and_no_restart() {
     on_testbed(Setup::new(Power, TwoNode), |testbed| {
         let writer = testbed.writer();
         testbed.machines.run(1, ADD_REMOTE_NODE);
@@ -292,6 +292,19 @@ fn a_remote_node_prevents_a_takeover_but_no_restart() {
         testbed.wait("db has moved", |it| {
             it.writer().first_write > writer.first_write
         })?;
+        await_agents(testbed)?;
+
+        testbed.machines.run(
+            1,
+            "crm_resource --delete --resource far --resource-type primitive",
+        );
+        testbed.await_health()?;
+        testbed
+            .machines
+            .run(1, "cibadmin --query | grep remote_node=");
+        let writer = testbed.writer();
+        testbed.operate(1, "corosyncctl takeover --back")?;
+        assert_eq!(testbed.writer().first_write, writer.first_write);
         await_agents(testbed)
     });
 }
