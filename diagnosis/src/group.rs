@@ -110,10 +110,17 @@ pub(crate) fn join_repetitions<'a>(
         .filter(|it| fences && matches!(it.cause, Cause::Crashed | Cause::Rebooted))
         .collect();
     let mut joined: Vec<Group<'_>> = Vec::new();
+    let mut last_joint_stop = None;
     for mut group in groups {
         let start = group.start();
-        // A fencing ends a story.
+        if group.is_joint_stop() {
+            last_joint_stop = Some(start);
+        }
+        // A fencing ends a story, and a joint stop ends a series of restarts.
         let is_open = |it: &Group<'_>| {
+            if it.cause() == Cause::Stopped && Some(it.start()) <= last_joint_stop {
+                return false;
+            }
             let since = it.start()..start;
             let is_within =
                 |end: &&Symptom<'_>| it.involves(end.from) && since.contains(&end.start);
@@ -298,6 +305,17 @@ impl Group<'_> {
             }
         }
         paths
+    }
+
+    /// Whether several nodes were stopped together. That is an event of its own, and no step of the
+    /// restarts around it.
+    fn is_joint_stop(&self) -> bool {
+        let is_joined = |first: &&Symptom<'_>| {
+            let soon = End::At(first.start)..first.end.min(End::At(first.start + RECONNECT));
+            let mut others = self.symptoms.iter().filter(|it| it.from != first.from);
+            others.any(|it| soon.contains(&End::At(it.start)))
+        };
+        self.cause() == Cause::Stopped && self.symptoms.iter().any(is_joined)
     }
 
     /// Whether a later group, which begins at `start`, is the same fault again. A brief one is not

@@ -2,6 +2,8 @@
 //!
 //! Pacemaker does not keep its reasons, so these are only put in the order of time.
 
+use api::EventKind;
+
 use crate::{
     cause::{Cause, Class},
     facts::{Fencing, ResourceStart},
@@ -62,6 +64,12 @@ fn add_fencing(timeline: &Timeline<'_>, fencing: &Fencing, incidents: &mut Vec<I
         None => format!("{by} fenced {target}"),
         Some(failure) => format!("fencing of {target} failed ({failure})"),
     };
+    // A Pacemaker does not know of a fault that was over before its node's daemon started.
+    let starts = timeline.rows_of(
+        fencing.by.unwrap_or(timeline.local.node),
+        EventKind::Started,
+    );
+    let started = starts.map(|row| row.at).filter(|start| *start <= at).max();
     let precedes = |index: &usize| {
         let incident = &incidents[*index];
         let problem = &incident.problem;
@@ -73,6 +81,7 @@ fn add_fencing(timeline: &Timeline<'_>, fencing: &Fencing, incidents: &mut Vec<I
         (has_lost_it || has_ended)
             && incident.start() <= at + ROUNDING
             && End::At(at) <= incident.end() + REACTION_MAX
+            && started.is_none_or(|start| End::At(start) <= incident.end() + SLACK)
     };
     let candidates = || (0..incidents.len()).filter(precedes);
     let Some(mut index) = candidates().max_by_key(|index| incidents[*index].start()) else {

@@ -220,6 +220,67 @@ fn a_rolling_restart_is_one_planned_incident() {
     assert!(cluster.diagnose().incidents[0].is_planned);
 }
 
+impl Cluster {
+    /// These nodes are stopped within a tenth of a second, and run again ten seconds later.
+    fn restart_together(&mut self, at: f64, nodes: &[u32]) {
+        for &node in nodes {
+            let cause = StopCause::Asked;
+            let stopped = at + f64::from(node) / 50.0;
+            self.add(node, stopped, NodeEvent::Stopped { cause, status: 0 });
+            self.start(node, at + 10.0, PreviousRun::Stopped, None);
+        }
+        self.heal(at + 10.1);
+    }
+}
+
+#[test]
+fn a_stop_of_all_nodes_is_no_part_of_the_restarts_around_it() {
+    let mut cluster = Cluster::new(2);
+    cluster.restart_together(20.0, &[1]);
+    cluster.restart_together(40.0, &[2]);
+    cluster.restart_together(80.0, &[1, 2]);
+    cluster.restart_together(120.0, &[2]);
+    let incidents = cluster.diagnose().incidents;
+    assert_eq!(
+        Vec::from_iter(incidents.iter().map(|it| it.problem.text.as_str())),
+        [
+            "corosync on node 2 was stopped",
+            "corosync on nodes 1 and 2 was stopped",
+            "corosync on nodes 1 and 2 was stopped, one node at a time"
+        ]
+    );
+}
+
+#[test]
+fn a_fencing_after_a_blackout_is_not_blamed_on_an_earlier_stop() {
+    let mut cluster = Cluster::new(3);
+    cluster.restart_together(10.0, &[3]);
+    for node in [1, 2] {
+        cluster.start(node, 70.0, PreviousRun::MachineRestarted, Some(40.0));
+    }
+    cluster.ring(71.0, &[1, 2], &[]);
+    cluster.start(3, 150.0, PreviousRun::MachineRestarted, Some(40.0));
+    cluster.heal(151.0);
+    // Only the logs of nodes 1 and 2 are known, as long as node 3 is off.
+    for has_returned in [true, false] {
+        let mut facts = cluster.fenced(90.0);
+        if !has_returned {
+            for state in [&mut facts.members.local]
+                .into_iter()
+                .chain(&mut facts.members.others)
+            {
+                state.events.retain(|it| it.monotonic_ms < ms(150.0));
+            }
+        }
+        let incidents = diagnose(&facts).incidents;
+        let stop = incidents
+            .iter()
+            .find(|it| it.problem.cause == Cause::Stopped);
+        assert!(stop.unwrap().is_planned, "{incidents:#?}");
+        assert!(format!("{incidents:?}").contains("node 2 fenced node 3"));
+    }
+}
+
 #[test]
 fn a_crash_its_fencing_and_the_recovery_are_one_story() {
     let mut cluster = Cluster::new(3);
