@@ -60,6 +60,12 @@ fn only_a_selection_changes_the_daemon_and_corosyncs_files_survive_it() {
     assert!(!is_ours(&machine.start_daemon()), "nor its next start");
     let refusal = machine.run("! corosync-select corosync-rs");
     assert!(refusal.contains("corosync is running"), "{refusal}");
+    // Some distributions have a link in place of /usr/sbin.
+    let running = machine.run(
+        "systemctl stop corosync && mv /usr/sbin /usr/merged && ln -s merged /usr/sbin &&
+         systemctl start corosync && corosync-select --running && rm /usr/sbin && mv /usr/merged /usr/sbin",
+    );
+    assert_eq!(running, "corosync");
 
     machine.run(
         "systemctl stop corosync && cp /lib/systemd/system/corosync.service /etc/systemd/system",
