@@ -9,6 +9,8 @@ use lab::{
     sandbox, system_tests,
 };
 
+use crate::lock_examples::example;
+
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::{Machines, Packages};
     system_tests![
@@ -484,6 +486,17 @@ fn without_pacemaker_only_a_restored_snapshot_starts_the_daemon_again() {
     }
     exit_with(32);
     machine.0.wait(1, "corosync-quorumtool -s");
+
+    // Users of locks add a drop-in for crashes.
+    machine.run(&format!(
+        "cd /etc/systemd/system && mkdir corosync.service.d && cat >corosync.service.d/override.conf <<'END'\n{}\nEND
+         systemctl daemon-reload && systemctl kill --kill-whom=main --signal=KILL corosync",
+        example("restart")
+    ));
+    machine.0.wait(
+        1,
+        "systemctl show --property NRestarts corosync | grep =1 && corosync-quorumtool -s",
+    );
 }
 
 fn a_report_of_crmsh_has_the_history_and_the_findings() {
