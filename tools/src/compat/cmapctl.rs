@@ -8,7 +8,7 @@ mod track;
 mod typed_value;
 
 use std::{
-    io::{self, BufRead, Write as _},
+    io::{self, Read, Write as _},
     path::PathBuf,
     process::ExitCode,
 };
@@ -89,7 +89,7 @@ struct Options {
     ///
     /// The value is a single word and the rest of the line is ignored, so strings with spaces
     /// cannot be set in this way. Empty lines and lines that start with `#` are ignored. An invalid
-    /// line stops processing; the lines before it have taken effect.
+    /// line stops processing; the lines before it have taken effect. The file may have 256 KiB.
     #[arg(short = 'p', value_name = "FILE", overrides_with_all = ACTIONS)]
     load: Option<PathBuf>,
 
@@ -179,7 +179,7 @@ fn act(options: Options) -> Result<u8, Failure> {
                 path.display()
             ))
         })?;
-        load(daemon, &cmap, io::BufReader::new(file))
+        load(daemon, &cmap, file)
     } else {
         list(&cmap, names, style)
     }
@@ -279,12 +279,12 @@ fn clear(daemon: &Daemon, cmap: &Client, which: &str) -> Result<u8, Failure> {
 
 /// Processes a file line by line. After a failed request it continues with the next line. An
 /// invalid line stops processing.
-fn load(daemon: &Daemon, cmap: &Client, file: impl BufRead) -> Result<u8, Failure> {
+fn load(daemon: &Daemon, cmap: &Client, file: impl Read) -> Result<u8, Failure> {
+    let text = batch_file::read(file)
+        .map_err(|error| Failure::new(format_args!("Couldn't read the file: {error}")))?;
     let mut code = 0;
-    for line in file.lines() {
-        let line =
-            line.map_err(|error| Failure::new(format_args!("Couldn't read the file: {error}")))?;
-        let result = match batch_file::parse(&line)? {
+    for line in text.trim_start_matches('\u{feff}').lines() {
+        let result = match batch_file::parse(line)? {
             batch_file::Line::Nothing => Ok(()),
             batch_file::Line::Set { key, value } => put(daemon, cmap, key, value),
             batch_file::Line::Delete { key } => delete(cmap, key),

@@ -139,6 +139,23 @@ fn a_file_sets_and_deletes_line_by_line() {
 }
 
 #[test]
+fn a_file_may_be_a_pipe_but_not_endless() {
+    let mut daemon = Daemon::new("cmap_pipe");
+    let piped = daemon.tool_with(
+        TOOL,
+        &["-p", "/dev/stdin"],
+        "\u{feff}x.y u8 3\r\n".as_bytes(),
+    );
+    assert_eq!(outcome(&piped), quiet());
+    assert_eq!(daemon.map.get("x.y"), Some(&Value::U8(3)));
+    let said = "Couldn't read the file: it has more than 262144 bytes\n";
+    assert_eq!(
+        outcome(&daemon.tool(TOOL, &["-p", "/dev/zero"])),
+        failure(said)
+    );
+}
+
+#[test]
 fn figures_are_cleared() {
     let mut daemon = Daemon::new("cmap_clear");
     assert_eq!(outcome(&daemon.tool(TOOL, &["-C", "ipc"])), quiet());

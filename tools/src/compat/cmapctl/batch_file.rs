@@ -1,5 +1,8 @@
-//! Parses the lines of a file for `-p`.
+//! Reads a file for `-p`, and parses its lines.
 
+use std::io::{self, Read};
+
+use config::FILE_BYTES_MAX;
 use corosync_client::cmap::Value;
 
 use super::typed_value;
@@ -17,6 +20,19 @@ pub(crate) enum Line<'a> {
     Delete { key: &'a str },
     /// `^^PREFIX`: deletes all keys with this prefix.
     DeletePrefix { prefix: &'a str },
+}
+
+/// The text of the file, which may be a pipe.
+pub(crate) fn read(file: impl Read) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    file.take(FILE_BYTES_MAX as u64 + 1)
+        .read_to_end(&mut bytes)?;
+    if bytes.len() > FILE_BYTES_MAX {
+        return Err(io::Error::other(format!(
+            "it has more than {FILE_BYTES_MAX} bytes"
+        )));
+    }
+    String::from_utf8(bytes).map_err(io::Error::other)
 }
 
 /// Parses a line.
