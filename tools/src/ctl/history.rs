@@ -44,8 +44,9 @@ pub(super) struct History {
 /// Which part of the history is shown, and from where.
 #[derive(Args, Debug)]
 pub(super) struct Period {
-    /// Show events since this time: `today`, `yesterday`, `30m`, `7d`, `1 hour ago`, or a local
-    /// time such as `05:40` or `2026-11-20 02:00`.
+    /// Show events since this time: `today`, `yesterday`, `30m`, `7d`, `1 hour ago`, a local
+    /// time such as `05:40` or `2026-11-20 02:00`, or one with an offset such as
+    /// `2026-11-20T01:00:00Z`.
     #[arg(long, value_name = "TIME", default_value = "yesterday", value_parser = time)]
     pub(super) since: Timestamp,
 
@@ -317,14 +318,20 @@ pub(super) fn sentence(text: &str) -> String {
 fn time(text: &str) -> Result<Timestamp, &'static str> {
     time_at(text, &ZonedDateTime::now()).ok_or(
         "expected today, yesterday, a span such as 30m, 7d or \"1 hour ago\", or a time such as \
-         05:40 or 2026-11-20 02:00",
+         05:40, 2026-11-20 02:00 or 2026-11-20T01:00:00Z",
     )
 }
 
 fn time_at(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
+    let text = text.trim();
+    // First, because the parser of local times ignores an offset.
+    if let Ok(time) = text.parse() {
+        return Some(time);
+    }
     let local = |time: civil::DateTime| time.to_zoned_datetime(now.time_zone().clone()).ok();
     let clock = civil::Time::strptime("%H:%M", text).or(civil::Time::strptime("%H:%M:%S", text));
     let time = match (text, text.parse(), clock) {
+        ("now", ..) => now.clone(),
         ("today", ..) => now.start_of_day().ok()?,
         ("yesterday", ..) => now.yesterday().ok()?.start_of_day().ok()?,
         (_, Ok(time), _) => local(time)?,
@@ -357,6 +364,19 @@ mod tests {
         assert_eq!(since("1 hour ago").as_deref(), Some("2026-11-20T07:30:00Z"));
         assert_eq!(since("05:40").as_deref(), Some("2026-11-20T05:40:00Z"));
         assert_eq!(since("23:10:05").as_deref(), Some("2026-11-19T23:10:05Z"));
+        for text in [
+            "2026-11-19T23:15:00Z",
+            "2026-11-19T23:15:00.000Z ",
+            "2026-11-20T01:15:00+02:00",
+            "2026-11-20 01:15:00+0200",
+        ] {
+            assert_eq!(
+                since(text).as_deref(),
+                Some("2026-11-19T23:15:00Z"),
+                "{text}"
+            );
+        }
+        assert_eq!(since("now").as_deref(), Some("2026-11-20T08:30:00Z"));
         assert_eq!(
             ["last week", "5x", "", "2000000000d"].map(since),
             [None, None, None, None]
