@@ -74,7 +74,7 @@ impl Host {
             started_ms: self.started_ms,
             cpu_ms: milliseconds(clock::read(ClockId::ProcessCPUTime)),
             is_real_time: running.system.sched_rr.then(sys::is_real_time),
-            is_memory_locked: Some(self.is_memory_locked),
+            is_memory_locked: running.system.lock_memory.then_some(self.is_memory_locked),
             sockets: sockets.links.iter().map(socket).collect(),
             clients: clients.collect(),
             clients_closed: server.closed,

@@ -414,6 +414,7 @@ impl<'a> Executor<'a> {
         io.network.describe(now, &mut state);
         state.host.hung_clients = io.clients.hung().to_vec();
         state.host.log_error = io.log.error();
+        state.host.votes_error = io.store.votes_error();
         state
     }
 

@@ -16,7 +16,7 @@ use services::executive::{Done, RecordId};
 use tokio::sync::mpsc;
 use votes::StoredVotes;
 
-use super::{Found, RESERVE, StateDir, last_boot::MachineBoot, write_health::Health};
+use super::{Found, LoadedVotes, RESERVE, StateDir, last_boot::MachineBoot, write_health::Health};
 use crate::worker::{lock, spawn_with_own_descriptors};
 
 /// The main loop's interface to the state directory. No method waits for the disk.
@@ -33,6 +33,8 @@ pub(crate) struct Store {
     waiting: Option<RingSeq>,
     /// The state of earlier incarnations, until it is taken.
     found: Option<Box<Found>>,
+    /// Why its votes could not be used. The file itself is soon replaced.
+    votes_error: Option<String>,
     work: Arc<Mutex<Work>>,
     wake: SyncSender<()>,
     outcomes: mpsc::Receiver<Outcome>,
@@ -132,6 +134,7 @@ impl Store {
             requested: mark,
             waiting: None,
             found: None,
+            votes_error: None,
             work,
             wake,
             outcomes,
@@ -155,7 +158,15 @@ impl Store {
         self.mark = found.ring_seq.ring_seq;
         self.requested = self.mark;
         self.reserve_above(self.mark);
+        if let LoadedVotes::Unusable(cause) = &found.votes {
+            self.votes_error = Some(cause.to_string());
+        }
         Some(*found)
+    }
+
+    /// Why the votes of earlier incarnations could not be used.
+    pub(crate) fn votes_error(&self) -> Option<String> {
+        self.votes_error.clone()
     }
 
     /// Returns whether `seq` is covered on stable storage. If not, it is written, and
