@@ -172,7 +172,7 @@ causes! {
     ClientHung "client_hung" => Other
     /// The pmxcfs of a member is not connected, or does not serve its files.
     PmxcfsDown "pmxcfs_down" => Other
-    /// A node's file is not a copy of `/etc/pve/corosync.conf`.
+    /// A node's file is not a copy of `/etc/pve/corosync.conf`, or pvecm rejects that.
     ProxmoxFile "proxmox_file" => Other
     /// A client was disconnected.
     ClientDropped "client_dropped" => Other

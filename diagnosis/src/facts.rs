@@ -52,6 +52,8 @@ pub struct Proxmox {
     pub pmxcfs_members: Option<BTreeSet<u32>>,
     /// `/etc/pve/corosync.conf`, compared with this node's copy.
     pub cluster_file: Option<ClusterFile>,
+    /// Why pvecm rejects that file.
+    pub pvecm_objection: Option<String>,
 }
 
 /// The state of `/etc/pve/corosync.conf`.

@@ -6,6 +6,7 @@
 pub(crate) mod cluster_file;
 mod ha_manager;
 pub(crate) mod pmxcfs;
+mod pvecm;
 pub(crate) mod ssh;
 
 use std::path::Path;
@@ -37,6 +38,7 @@ pub(crate) fn facts(daemon: &Daemon) -> Proxmox {
         let file = cluster_file::compare();
         if matches!(file, ClusterFile::Copied | ClusterFile::Differs { .. }) {
             facts.has_ha_resources = HaManager::has_resources().ok();
+            facts.pvecm_objection = cluster_file::present_objection();
         }
         facts.cluster_file = Some(file);
     }

@@ -153,6 +153,12 @@ fn cluster_file(timeline: &Timeline<'_>, proxmox: &Proxmox, found: &mut Found) {
             .add(Warning, Cause::ProxmoxFile, node, text)
             .check(guide("Change the configuration", "proxmox"));
     }
+    if let Some(objection) = &proxmox.pvecm_objection {
+        let text = format!("no node can be added with the present {CLUSTER_FILE}: {objection}");
+        found
+            .add(Warning, Cause::ProxmoxFile, [], text)
+            .check(guide("Change the configuration", "proxmox"));
+    }
     let mut unavailable = |cause, text: &str| {
         let check = "see `systemctl status pve-cluster` and `ps -L -o pid,stat,wchan -C pmxcfs`";
         found.add(Critical, cause, node, text).check(check);

@@ -18,6 +18,7 @@ use diagnosis::{ClusterFile, proxmox::NODE_FILE};
 use super::{
     OWNS_NODES,
     pmxcfs::{self, AccessError},
+    pvecm,
 };
 use crate::{Failure, local_daemon::Daemon, say};
 
@@ -72,32 +73,20 @@ pub(crate) fn objection(before: &ConfigText, after: &ConfigText) -> Option<Strin
     if identities(before) != identities(after) {
         return Some(OWNS_NODES.to_owned());
     }
-    let line = unreadable_line(after.as_str())?;
+    // An objection that the file has already must not block other changes. `doctor` shows it.
+    let known = pvecm::objections(before);
+    let mut objections = pvecm::objections(after).into_iter();
+    let new = objections.find(|objection| !known.contains(objection))?;
     Some(format!(
-        "pvecm could not read the line {line:?}, so nothing has changed: it needs a space after \
-         each colon and before each brace, none inside a value, and no repeated section except \
-         node and interface"
+        "nothing has changed, because {new}; see \"Change the configuration\" in \
+         /usr/share/doc/corosync-rs/proxmox.md"
     ))
 }
 
-/// pvecm splits the file at white space, and keeps sections by name.
-fn unreadable_line(text: &str) -> Option<&str> {
-    // For each open section, the names of the sections in it.
-    let mut open = vec![BTreeSet::new()];
-    text.lines().map(str::trim).find(|line| {
-        let statement = line.split('#').next().unwrap_or_default();
-        match statement.split_whitespace().collect::<Vec<_>>()[..] {
-            [] => false,
-            ["}"] => open.pop().is_none(),
-            [name, "{"] => {
-                let is_new = open.last_mut().is_some_and(|names| names.insert(name));
-                open.push(BTreeSet::new());
-                !is_new && !matches!(name, "node" | "interface")
-            }
-            [key, _] => !key.ends_with(':'),
-            _ => true,
-        }
-    })
+/// Why pvecm rejects the present file.
+pub(super) fn present_objection() -> Option<String> {
+    let text = ConfigText::new(&pmxcfs::read(PATH).ok()??, Path::new(PATH)).ok()?;
+    pvecm::objections(&text).into_iter().next()
 }
 
 /// Replaces the file, and waits until the daemons use it.
@@ -207,29 +196,5 @@ impl Drop for FileLock {
                 "warning: {PATH} stays locked for two minutes: {error}"
             ));
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lines_that_pvecm_would_misread_are_found() {
-        let good = "# a b c\nnodelist {\nnode {\nname: a # first\n}\n\nnode {\n}\n}\ntotem {\n";
-        assert_eq!(unreadable_line(good), None);
-        for line in [
-            "name: a b",
-            "token:5",
-            "token : 5",
-            "interface{",
-            "name: #1",
-        ] {
-            assert_eq!(unreadable_line(&format!("{good}  {line}\n")), Some(line));
-        }
-        assert_eq!(
-            unreadable_line(&format!("{good}}}\ntotem {{\n")),
-            Some("totem {")
-        );
     }
 }

@@ -141,6 +141,10 @@ impl Setup {
             nodes += "  }\n";
         }
         let interface = [self.interface, &["linknumber: 0"]].concat().join("\n    ");
+        let mut further = String::new();
+        for link in 1..self.links {
+            let _ = writeln!(further, "  interface {{\n    linknumber: {link}\n  }}");
+        }
         let system = [
             &["allow_knet_handle_fallback: yes", "sched_rr: no"],
             self.system,
@@ -172,7 +176,7 @@ totem {{
   interface {{
     {interface}
   }}
-  ip_version: ipv4-6
+{further}  ip_version: ipv4-6
   link_mode: passive
   secauth: on
   {totem}

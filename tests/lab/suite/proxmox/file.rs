@@ -42,6 +42,10 @@ fn a_change_that_is_refused_or_rejected_leaves_the_settings_as_they_were() {
             "! EDITOR='sed -i s/node3/node9/' corosyncctl config edit",
             "with pvecm",
         ),
+        (
+            "! corosyncctl node move node1 10.77.0.1 10.77.1.1",
+            "linknumber: 1",
+        ),
         ("! corosyncctl node add 192.0.2.4", "with pvecm"),
         ("! corosyncctl node remove node3", "with pvecm"),
         ("! corosyncctl init other --force", "with pvecm"),
@@ -71,19 +75,36 @@ fn a_cluster_moves_over_a_second_link_and_back_by_restarts() {
         }
     };
     await_link(&mut bed, "10.77.0.");
-    bed.edit(1, "/ring1_addr/d");
+    let without_link =
+        |link| format!("/ring{link}_addr/d; /interface {{/{{N; /linknumber: {link}/{{N; d}}}}");
+    bed.edit(1, &without_link(1));
 
-    bed.edit(
+    // Without the link's section, the daemons accept the file, and pvecm does not.
+    let addresses = r"s/ring0_addr: 10.77.0.\(.*\)/&\n    ring1_addr: 10.77.1.\1/";
+    let edit = |script| format!("EDITOR=\"sed -i '{script}'\" corosyncctl config edit");
+    let refusal = bed.run(
         1,
-        r"s/ring0_addr: 10.77.0.\(.*\)/&\n    ring1_addr: 10.77.1.\1/",
+        &format!("! {} && rm /etc/corosync/edit.*", edit(addresses)),
     );
+    assert!(refusal.contains("`linknumber: 1`"), "{refusal}");
+    bed.edit(1, addresses);
+    assert_pvecm_accepts(&mut bed, false);
+    bed.run(
+        1,
+        &edit(r"s/^totem {/&\n  interface {\n    linknumber: 1\n  }/"),
+    );
+    assert_pvecm_accepts(&mut bed, true);
     await_link(&mut bed, "10.77.1.");
-    bed.edit(1, "/ring0_addr/d");
+    bed.edit(1, &without_link(0));
+    assert_pvecm_accepts(&mut bed, true);
     bed.machines.network().lose_on(0, 100);
     bed.await_health();
 
     bed.machines.network().heal();
-    bed.save_edit(1, "s/ring1_addr: 10.77.1./ring0_addr: 10.77.0./");
+    bed.save_edit(
+        1,
+        "s/ring1_addr: 10.77.1./ring0_addr: 10.77.0./; s/linknumber: 1/linknumber: 0/",
+    );
     for node in bed.nodes() {
         bed.await_condition(node, "grep ring0_addr /etc/corosync/corosync.conf");
     }
@@ -97,6 +118,20 @@ fn a_cluster_moves_over_a_second_link_and_back_by_restarts() {
     bed.await_configuration();
     bed.await_health();
 }
+
+/// Asks `doctor`, and if the machine has the real pvecm also the check that `pvecm add` makes.
+fn assert_pvecm_accepts(bed: &mut Testbed, expected: bool) {
+    let report = bed.run(1, "corosyncctl doctor || true");
+    assert_eq!(!report.contains("pvecm needs"), expected, "{report}");
+    if bed.machines.has_file(1, "/usr/share/perl5/PVE/Corosync.pm") {
+        let errors = bed.run(1, VERIFY);
+        assert_eq!(errors.is_empty(), expected, "{errors}");
+    }
+}
+
+const VERIFY: &str = r#"perl -0777 -MPVE::Corosync -ne '
+    print @{(PVE::Corosync::verify_conf(PVE::Corosync::parse_conf("", $_)))[0]}
+' /etc/pve/corosync.conf"#;
 
 pub(crate) fn doctor_finds_a_copy_that_has_overtaken_its_original() {
     let mut bed = Testbed::start(Setup {
