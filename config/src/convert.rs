@@ -1,17 +1,21 @@
 //! Converts `corosync.conf` to `corosync.toml`, and lists everything that is not copied unchanged.
+//! [`to_conf()`] goes the other way.
 //!
 //! The result has the same settings; tests compare the two. Comments are not copied. Keys without
 //! an effect become comments.
 
+mod to_conf;
+
 use std::{collections::BTreeMap, fmt, fmt::Write, path::Path};
 
+pub use self::to_conf::to_conf;
 use crate::{
     detection::FailureDetection,
     diagnostic::{Diagnostics, Location, Report, quoted},
     keys::{self, Key, Kind, Section, Shape, Support},
     parser::{
         conf_syntax,
-        document::Document,
+        document::{Document, dialect_of},
         scalar::{Account, Value},
         setting::{Entry, Found},
         tree::{Content, Dialect, Scalar, Table},
@@ -24,7 +28,7 @@ const DETECTION: &str = "failure_detection";
 /// The result of a conversion.
 #[derive(Clone, Debug)]
 pub struct Conversion {
-    /// The text of `corosync.toml`.
+    /// The text of the new file.
     pub text: String,
     /// The differences: first all changed or dropped keys in the order of the old file, then all
     /// unset keys whose default differs.
@@ -85,13 +89,18 @@ impl fmt::Display for Change {
             Fate::Dropped(reason) => {
                 write!(f, "dropped: {key}: {before} has no effect here: {reason}")
             }
-            Fate::Added => write!(f, "added: {key} = {before}: the default of a corosync.conf"),
+            Fate::Added => write!(f, "added: {key} = {before}: the default of the old file"),
             Fate::OtherDefault(value) => write!(
                 f,
                 "default: {key} is not set: corosync's default is {before}, here it is {value}"
             ),
         }
     }
+}
+
+/// Whether a file is in TOML: by its name if that ends in `.toml` or `.conf`, otherwise by its text.
+pub fn is_toml(path: &Path, text: &str) -> bool {
+    dialect_of(path, text) == Dialect::Toml
 }
 
 /// Converts the text of a `corosync.conf`. `file_name` is used in messages.

@@ -1,9 +1,9 @@
-//! Tests of the conversion from corosync.conf to corosync.toml.
+//! Tests of the conversion between corosync.conf and corosync.toml.
 
-use super::{CONF_NODES, as_conf, assert_same, parse};
+use super::{CONF_NODES, EXAMPLE, NODES, as_conf, assert_same, parse, settings};
 use crate::{
     TypedValue,
-    convert::{Change, Fate, convert},
+    convert::{Change, Fate, convert, to_conf},
 };
 
 /// A file with all kinds of keys.
@@ -255,4 +255,86 @@ fn an_unknown_key_is_in_cmap_until_the_file_is_converted() {
             .any(|change| change.key == "nodelist.node.site")
     );
     parse(&conversion.text).expect("the result has no unknown key");
+}
+
+/// Converts to corosync.conf and back, and compares the settings and the cmap entries.
+pub(super) fn assert_round_trip(toml: &str) {
+    let before = parse(toml).unwrap_or_else(|problems| panic!("{problems}"));
+    let conf = to_conf(toml, "c").unwrap_or_else(|problems| panic!("{problems}\n{toml}"));
+    let conf = conf.text;
+    let after = as_conf(&conf).unwrap_or_else(|problems| panic!("{problems}\n{conf}"));
+    assert_eq!(settings(&before), settings(&after), "{conf}");
+    for entry in before.cmap_entries() {
+        assert!(after.cmap_entries().any(|it| it == entry), "{entry:?}");
+    }
+    let back = convert(&conf, "c").expect("a good file").text;
+    assert_same(&after, &parse(&back).expect("a good file"));
+}
+
+#[test]
+fn a_toml_file_keeps_its_settings_as_corosync_conf_and_back() {
+    let full = convert(&format!("{CONF_NODES}{FULL}"), "c").expect("a good file");
+    assert_round_trip(&full.text);
+    assert_round_trip(EXAMPLE);
+    for more in [
+        "",
+        "[totem]\nfailure_detection = \"fast\"\ncluster_name = \"a # b: c\"\ntoken = 0x400\n",
+        "[totem]\ncrypto_cipher = \"none\"\ninterface = []\n",
+        "[totem]\ninterface = [{ linknumber = 0, mcastport = 5500 }]\n",
+        "[quorum]\nprovider = \"corosync_votequorum\"\nauto_tie_breaker = true\n\
+         auto_tie_breaker_node = [2, 1]\n",
+        "[[uidgid]]\nuid = \"hacluster\"\n[[uidgid]]\ngid = 7\nmay = \"read\"\n[nozzle]\nname = \"n\"\n",
+    ] {
+        assert_round_trip(&format!("{NODES}{more}"));
+    }
+}
+
+#[test]
+fn corosync_conf_gets_the_order_of_the_toml_file_and_the_defaults_that_differ() {
+    let toml = "[quorum.device.net]\ntls = false\n[quorum]\ntwo_node = true\n[totem]\ntoken = 5000\n\
+                crypto_hash = \"sha1\"\n[logging]\nto_syslog = true\n";
+    assert_eq!(
+        to_conf(toml, "c").expect("good").text,
+        "\
+# Converted from \"c\". See corosync.toml(5) for the keys.
+
+quorum {
+    two_node: 1
+    device {
+        net {
+            tls: off
+        }
+    }
+}
+
+totem {
+    failure_detection: patient
+    version: 2
+    crypto_cipher: aes256
+    token: 5000
+    crypto_hash: sha1
+}
+
+logging {
+    to_syslog: yes
+}
+"
+    );
+}
+
+#[test]
+fn a_value_that_corosync_conf_cannot_hold_is_an_error_with_its_line() {
+    for line in [
+        "exec_a = \"sh -c 'ping ${HOST}'\"",
+        "exec_a = \" true\"",
+        "exec_a = \"\"",
+        "\"exec_a:b\" = \"true\"",
+    ] {
+        let problems = to_conf(&format!("[quorum.device.heuristics]\n{line}\n"), "c");
+        let problems = problems.expect_err(line).to_string();
+        assert!(
+            problems.contains("c:2:") && problems.contains("cannot be written to corosync.conf"),
+            "{problems}"
+        );
+    }
 }

@@ -127,6 +127,16 @@ fn pairs() -> Vec<(String, &'static Key, Config, Config)> {
 }
 
 #[test]
+fn each_key_survives_a_conversion_to_toml_and_back() {
+    for (_, _, one, other) in pairs() {
+        for config in [one, other] {
+            let toml = crate::convert::convert(&config.text, "c").expect("a good file");
+            super::convert::assert_round_trip(&toml.text);
+        }
+    }
+}
+
+#[test]
 fn a_reload_compares_the_keys_that_must_be_the_same_on_all_nodes() {
     for (name, key, one, other) in pairs() {
         let differs =
