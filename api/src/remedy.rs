@@ -80,6 +80,8 @@ remedies! {
     /// A daemon that is alone still runs with a former file, and cannot reload the present one.
     RestartLoneDaemon "restart_lone_daemon" =>
         "if the file is correct, run `systemctl restart corosync` on this node only"
+    /// A `corosync.toml` that is no conversion hides the node's `corosync.conf`.
+    RemoveStrayFile "remove_stray_file" => "if corosync.conf is the cluster's file, delete this one"
     /// Pauses or stalls keep coming close to the timeout.
     RaiseTimeout "raise_timeout" { key: &'static str, ms: i64 } =>
         "to tolerate that, at the cost of a slower failover, run `corosyncctl config set {key} {ms}`"

@@ -117,6 +117,11 @@ impl Diagnostics {
     pub fn left_out(&self) -> usize {
         self.left_out
     }
+
+    /// Puts the probable cause of all other problems before them.
+    pub(crate) fn explain(&mut self, cause: Diagnostic) {
+        self.list.insert(0, cause);
+    }
 }
 
 impl fmt::Display for Diagnostics {

@@ -23,6 +23,7 @@ pub mod invitation;
 pub mod keyfile;
 pub mod keys;
 mod loader;
+mod neighbour;
 mod parser;
 mod pasted;
 pub mod replace;
@@ -41,6 +42,7 @@ pub use loader::{
     conflicting_file, find, load, load_for_reload, next_file, parse, parse_on, text_of,
 };
 pub use parser::document::FILE_BYTES_MAX;
+pub use neighbour::{CONF, NATIVE, cluster_text};
 pub use settings::{
     ClusterSettings, Config, ExecutiveConfig, FileChoice, IpcSettings, IpcTransport, LogLevel,
     LoggingSettings, NodeSettings, ObserveSettings, Subsystem, SystemSettings, Timestamp,

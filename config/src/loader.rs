@@ -8,11 +8,11 @@ use std::{
 
 use crate::{
     check, convert,
-    diagnostic::{Diagnostic, Diagnostics, Location, Report, Severity},
+    diagnostic::{Diagnostic, Diagnostics, Ignored, Location, Report, Severity},
     host_lookup::{Host, ThisHost},
     keys,
+    neighbour::{self, CONF, NATIVE},
     parser::{
-        conf_syntax,
         document::{Document, dialect_of},
         file::{EXPOSED, read_text},
         tree::Dialect,
@@ -33,23 +33,38 @@ use crate::{
 pub fn load(path: &Path) -> Result<Config, Diagnostics> {
     let file_name = path.to_string_lossy();
     let text = read_text(path).map_err(|error| unreadable(&file_name, &error))?;
-    let mut config = parse(&text, &file_name, path.parent().unwrap_or(Path::new(".")))?;
-    let mut warn = |file: &Path, message| {
+    let problem = |file: &Path, severity, message| Diagnostic {
+        location: Location::start_of(file),
+        severity,
+        message,
+        ignored: None,
+    };
+    let stray = neighbour::stray(path);
+    let mut config = match parse(&text, &file_name, path.parent().unwrap_or(Path::new("."))) {
+        Ok(config) => config,
+        Err(mut problems) => {
+            if let Some(message) = stray {
+                problems.explain(problem(path, Severity::Error, message));
+            }
+            return Err(problems);
+        }
+    };
+    let mut warn = |file: &Path, message, ignored| {
         config.warnings.push(Diagnostic {
-            location: Location::start_of(file),
-            severity: Severity::Warning,
-            message,
-            ignored: None,
+            ignored,
+            ..problem(file, Severity::Warning, message)
         });
     };
     if path
         .metadata()
         .is_ok_and(|metadata| metadata.mode() & 0o002 != 0)
     {
-        warn(path, EXPOSED.to_owned());
+        warn(path, EXPOSED.to_owned(), None);
     }
-    if let Some(other) = newer_conf(path) {
-        warn(&other, format!("{OTHER_FILE}; {SEE_GUIDE}"));
+    if let Some(message) = stray {
+        warn(path, message, Some(Ignored::Unused));
+    } else if let Some(other) = newer_conf(path) {
+        warn(&other, format!("{OTHER_FILE}; {SEE_GUIDE}"), None);
     }
     Ok(config)
 }
@@ -70,32 +85,43 @@ pub fn load_for_reload(path: &Path, choice: FileChoice) -> Result<Config, Diagno
     conflicting_file(path, choice).map_or_else(|| load(path), Err)
 }
 
-/// The `corosync.toml` that has appeared beside a `corosync.conf` in use: the next start reads it.
-/// `choice`: how the daemon chose `path`.
+/// The file in the other format that takes the place of the one in use at the next start. A stray
+/// file and Debian's sample do not count. `choice`: how the daemon chose `path`.
 pub fn next_file(path: &Path, choice: FileChoice) -> Option<PathBuf> {
-    let next = path.with_file_name(NATIVE);
-    let is_read =
-        choice == FileChoice::Found && path.file_name()? == CONF && next.symlink_metadata().is_ok();
-    is_read.then_some(next)
+    let next = find(path.parent()?);
+    if choice == FileChoice::Named || next.file_name() == path.file_name() {
+        return None;
+    }
+    let is_meant = if next.ends_with(NATIVE) {
+        next.symlink_metadata().is_ok() && neighbour::stray(&next).is_none()
+    } else {
+        neighbour::cluster_text(&next).is_some()
+    };
+    is_meant.then_some(next)
 }
 
 /// Why the file in use must be neither reloaded nor replaced, if the daemon chose it by default.
 ///
-/// A [`next_file`] would undo the change. And a program that has changed a `corosync.conf` after
-/// the `corosync.toml` in use would believe that the cluster has its change; a new `corosync.toml`
-/// would hide that.
+/// A [`next_file`] or a stray one would undo the change. And a program that has changed a
+/// `corosync.conf` after the `corosync.toml` in use would believe that the cluster has its change;
+/// a new `corosync.toml` would hide that.
 pub fn conflicting_file(path: &Path, choice: FileChoice) -> Option<Diagnostics> {
     if choice == FileChoice::Named {
         return None;
     }
     let mut report = Report::default();
+    let native = path.with_file_name(NATIVE);
     if let Some(next) = next_file(path, choice) {
+        let in_use = path.file_name()?.display();
         report.error(
             &Location::start_of(&next),
-            "the daemon still uses corosync.conf, and switches to this file at its next restart: \
-             nothing changes until then; see \"Convert the configuration to TOML\" in \
-             /usr/share/doc/corosync-rs/migrating-from-corosync.md",
+            format!(
+                "the daemon still uses {in_use}, and switches to this file at its next restart: \
+                 nothing changes until then; {SEE_GUIDE}"
+            ),
         );
+    } else if path.ends_with(CONF) {
+        report.error(&Location::start_of(&native), neighbour::stray(&native)?);
     } else {
         let other = newer_conf(path)?;
         report.error(
@@ -106,13 +132,12 @@ pub fn conflicting_file(path: &Path, choice: FileChoice) -> Option<Diagnostics> 
     Some(Diagnostics::from(report))
 }
 
-const OTHER_FILE: &str =
-    "this file was changed after corosync.toml, but only corosync.toml is read";
-const SEE_GUIDE: &str = "see \"Convert the configuration to TOML\" in \
-    /usr/share/doc/corosync-rs/migrating-from-corosync.md";
+const OTHER_FILE: &str = "this file was changed after corosync.toml, which hides it: one of the \
+    two is a stray file, and only corosync.toml is read";
+const SEE_GUIDE: &str =
+    "see \"Change the file format\" in /usr/share/doc/corosync-rs/operations.md";
 
-/// The `corosync.conf` beside this `corosync.toml`, if it was changed later. A file that has only
-/// comments is ignored: `corosyncctl convert` leaves one that names the file in use.
+/// The `corosync.conf` beside this `corosync.toml`, if it was changed later and is no placeholder.
 fn newer_conf(path: &Path) -> Option<PathBuf> {
     if path.file_name()? != NATIVE {
         return None;
@@ -124,13 +149,8 @@ fn newer_conf(path: &Path) -> Option<PathBuf> {
             .ok()
     };
     let is_newer = changed(&conf)? > changed(path)?;
-    (is_newer && !conf_syntax::is_only_comments(&read_text(&conf).ok()?)).then_some(conf)
+    (is_newer && neighbour::cluster_text(&conf).is_some()).then_some(conf)
 }
-
-/// The name of a configuration file in TOML.
-pub(crate) const NATIVE: &str = "corosync.toml";
-/// The name of a configuration file in corosync's syntax.
-pub(crate) const CONF: &str = "corosync.conf";
 
 /// The configuration file of a directory: `corosync.toml`, or `corosync.conf` if the former does
 /// not exist. If neither exists, `corosync.toml`, which [`load`] then reports as missing.

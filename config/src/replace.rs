@@ -1,11 +1,11 @@
-//! Writes the configuration file of a new node. A running daemon changes it by `services::store`.
+//! Writes the configuration file of a new node, or of one that changes its format. A running daemon
+//! changes it by `services::store`.
 
-use std::{fs, io, path::Path};
+use std::{fs, io, os::unix::fs::MetadataExt as _, path::Path};
 
 use crate::{
     durable::{self, allow_missing, with_ending},
-    edit::ConfigText,
-    loader::{CONF, NATIVE},
+    neighbour::{CONF, NATIVE, is_placeholder},
     parser::file::read_text,
 };
 
@@ -24,28 +24,33 @@ pub fn create(path: &Path, text: &str) -> io::Result<()> {
     durable::replace(path, text.as_bytes(), MODE)
 }
 
+/// Replaces the `corosync.toml` of a directory by a `corosync.conf` with this text. Both former
+/// files become backups. If this is interrupted, the next start still reads `corosync.toml`.
+///
+/// # Errors
+/// If a file cannot be renamed or written.
+pub fn switch_to_conf(directory: &Path, text: &str) -> io::Result<()> {
+    let [old, new] = [NATIVE, CONF].map(|name| directory.join(name));
+    // The file may contain the cluster key.
+    let mode = old.metadata()?.mode() & 0o777;
+    // A pointer must not replace the backup that it names.
+    if !read_text(&new).is_ok_and(|text| is_placeholder(&new, &text)) {
+        allow_missing(fs::rename(&new, with_ending(&new, ".old")))?;
+    }
+    durable::replace(&new, text.as_bytes(), mode)?;
+    fs::rename(&old, with_ending(&old, ".old"))?;
+    durable::sync_directory(&old)
+}
+
 /// Whether a directory has no configuration, only comments in its place, or the sample that
 /// Debian's corosync package starts.
 pub fn is_vacant(directory: &Path) -> bool {
     [NATIVE, CONF]
         .into_iter()
         .all(|name| match read_text(&directory.join(name)) {
-            Ok(text) => {
-                crate::parser::conf_syntax::is_only_comments(&text) || is_sample(&text, name)
-            }
+            Ok(text) => is_placeholder(Path::new(name), &text),
             Err(error) => error.kind() == io::ErrorKind::NotFound,
         })
-}
-
-/// The sample is a cluster named "debian" whose only node is on loopback.
-fn is_sample(text: &str, name: &str) -> bool {
-    ConfigText::new(text, Path::new(name)).is_ok_and(|text| {
-        let addresses = text
-            .nodes()
-            .into_iter()
-            .flat_map(|node| node.addresses.into_values());
-        text.get("totem.cluster_name").as_deref() == Some("debian") && addresses.eq(["127.0.0.1"])
-    })
 }
 
 #[cfg(test)]

@@ -136,7 +136,7 @@ enum Command {
     /// Rotate the cluster key, or show which key each node uses.
     #[command(subcommand)]
     Key(Key),
-    /// Convert corosync.conf to corosync.toml.
+    /// Convert corosync.conf to corosync.toml, or back.
     Convert(Convert),
     /// Migrate a running cluster from corosync, or roll back.
     ///

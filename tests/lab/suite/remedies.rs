@@ -27,9 +27,8 @@ fn test_of(kind: RemedyKind) -> &'static str {
             name(&doctor::services_are_repaired_on_both_daemons)
         }
         CreateOrJoin => name(&doctor::fresh_machines_become_a_cluster),
-        ApplyFile | DistributeFile | RestartNode | RestartLoneDaemon | ReopenLog => {
-            name(&doctor::files_are_repaired)
-        }
+        ApplyFile | DistributeFile | RestartNode | RestartLoneDaemon | ReopenLog
+        | RemoveStrayFile => name(&doctor::files_are_repaired),
         RotateKey | CopyKeyFile | ApplyKeyFile => name(&doctor::keys_are_repaired),
         RemoveAbsentNode | RestoreWaitForAll => {
             name(&doctor::a_half_removed_node_is_removed_and_the_pair_survives_a_failure)

@@ -489,6 +489,84 @@ fn the_old_file_can_become_a_pointer_to_the_new_one() {
     assert_eq!(run(&["--pointer"]).0, 2, "there is no new file to point to");
 }
 
+/// Runs `convert` in a directory.
+fn convert_in(directory: &std::path::Path, arguments: &[&str]) -> (i32, String, String) {
+    let in_directory = |word: &&str| match word.strip_prefix("./") {
+        Some(name) => directory.join(name).to_string_lossy().into_owned(),
+        None => (*word).to_owned(),
+    };
+    let words: Vec<String> = ["convert"]
+        .iter()
+        .chain(arguments)
+        .map(in_directory)
+        .collect();
+    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    outcome(&start(TOOL, &words).wait_with_output().expect("our child"))
+}
+
+#[test]
+fn a_toml_file_is_converted_to_corosync_conf() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let run = |arguments: &[&str]| convert_in(directory.path(), arguments);
+    let path = |name: &str| directory.path().join(name);
+    fs::write(path("corosync.toml"), "[totem]\ntoken = 3000\n").expect("the directory is ours");
+    let (code, text, _) = run(&["./corosync.toml"]);
+    assert!(code == 0 && text.contains("\n    token: 3000\n"), "{text}");
+
+    let (code, _, said) = run(&["./corosync.toml", "-o", "./a b.conf"]);
+    let command = format!("`corosync -t -c '{}'`", path("a b.conf").display());
+    assert!(code == 0 && said.contains(&command), "{said}");
+    let (_, _, said) = run(&["./corosync.toml", "-o", "./corosync.conf"]);
+    assert!(said.contains("hides it"), "{said}");
+    for (arguments, reason) in [
+        (&["-o", "./new.toml"][..], "ends in .conf"),
+        (&["-o", "./new.conf", "--pointer"], "would still hide"),
+    ] {
+        let (code, _, said) = run(&[&["./corosync.toml"], arguments].concat());
+        assert!(code == 8 && said.contains(reason), "{said}");
+        assert!(!path(arguments[1]).exists());
+    }
+
+    fs::write(path("large.conf"), "#".repeat(1 << 20)).expect("the directory is ours");
+    for (file, reason) in [("./large.conf", "more than"), ("/dev/zero", "regular file")] {
+        let (code, _, said) = run(&[file]);
+        assert!(code == 1 && said.contains(reason), "{said}");
+    }
+}
+
+#[test]
+fn a_node_switches_to_corosync_conf_once_and_never_from_a_stray_file() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let switch = || convert_in(directory.path(), &["./corosync.toml", "--switch-to-conf"]);
+    let path = |name: &str| directory.path().join(name);
+    let read = |name: &str| fs::read_to_string(path(name)).expect(name);
+    let toml = "[totem]\ncrypto_cipher = \"none\"\ncrypto_hash = \"none\"\n\
+                [[nodelist.node]]\nnodeid = 1\nring0_addr = \"127.0.0.1\"\n";
+    let outdated = "totem {\n}\n";
+    fs::write(path("corosync.toml"), toml).expect("the directory is ours");
+    fs::write(path("corosync.conf"), outdated).expect("the directory is ours");
+    let private = fs::Permissions::from_mode(0o600);
+    fs::set_permissions(path("corosync.toml"), private).expect("the file is ours");
+
+    let (code, _, said) = switch();
+    assert_eq!(code, 0, "{said}");
+    assert_eq!(config::find(directory.path()), path("corosync.conf"));
+    assert_eq!(read("corosync.toml.old"), toml);
+    assert_eq!(read("corosync.conf.old"), outdated);
+    let metadata = path("corosync.conf").metadata().expect("it is there");
+    assert_eq!(metadata.permissions().mode() & 0o777, 0o600);
+    let converted = read("corosync.conf");
+
+    let (code, text, _) = switch();
+    assert!(code == 0 && text.contains("nothing has changed"), "{text}");
+    fs::write(path("corosync.toml"), "[system]\n").expect("the directory is ours");
+    let (code, _, said) = switch();
+    assert!(code == 8 && said.contains("stray file"), "{said}");
+    assert_eq!(read("corosync.conf"), converted);
+}
+
 /// A file of the simulated cluster, and the daemon that names it.
 pub(crate) fn with_file(name: &str) -> (Daemon, tempfile::TempDir, std::path::PathBuf) {
     let (mut daemon, directory) = (

@@ -132,8 +132,26 @@ pub(super) fn files_are_repaired() {
     site.follow(1, &Remedy::RestartNode { node: 3 }, 1);
     site.assert_sound(ALL);
 
+    remove_a_stray_file(&site);
     restart_a_stale_daemon(&site);
     reopen_the_log(&site);
+}
+
+fn remove_a_stray_file(site: &Site) {
+    let stray = "/etc/corosync/corosync.toml";
+    site.run(3, &format!("echo '[quorum.device]' >>{stray}"));
+    let remedy = Remedy::RemoveStrayFile;
+    for printed in [
+        site.run(1, "! corosyncctl reload"),
+        site.run(3, "! corosync -t"),
+    ] {
+        assert!(printed.contains(&remedy.to_string()), "{printed}");
+    }
+    let report = site.await_doctor(1, "stray file");
+    follow(Flavour::Ours, &report, &remedy, |_| {
+        site.run(3, &format!("rm {stray}"))
+    });
+    site.run(1, "corosyncctl reload");
 }
 
 /// Node 3 has started with a sample file or a typo, and has got the cluster's file since.
