@@ -82,6 +82,10 @@ remedies! {
         "if the file is correct, run `systemctl restart corosync` on this node only"
     /// A `corosync.toml` that is no conversion hides the node's `corosync.conf`.
     RemoveStrayFile "remove_stray_file" => "if corosync.conf is the cluster's file, delete this one"
+    /// pcs or crmsh is installed, and the cluster has a `corosync.toml`.
+    ConvertToConf "convert_to_conf" =>
+        "run `corosyncctl convert --switch-to-conf` on every node; each daemon switches at its next \
+         restart"
     /// Pauses or stalls keep coming close to the timeout.
     RaiseTimeout "raise_timeout" { key: &'static str, ms: i64 } =>
         "to tolerate that, at the cost of a slower failover, run `corosyncctl config set {key} {ms}`"

@@ -196,7 +196,7 @@ causes! {
     LogFailed "log_failed" => Other
     /// The service is not started at boot.
     NotEnabled "not_enabled" => Setup
-    /// The next start of the service runs the other daemon.
+    /// The next start of the service runs the other daemon, or the files are meant for it.
     OtherDaemon "other_daemon" => Setup
     /// A daemon has no real-time priority.
     NoRealTime "no_real_time" => Setup
@@ -216,6 +216,8 @@ causes! {
     RestartNeeded "restart_needed" => Other
     /// The next start reads another file.
     NextFile "next_file" => Other
+    /// pcs or crmsh cannot read the configuration file.
+    FileFormat "file_format" => Setup
     /// The configurations in use differ.
     ConfigDiffers "config_differs" => Other
     /// A reload was refused.

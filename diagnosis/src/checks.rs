@@ -2,6 +2,7 @@
 
 mod arbiters;
 mod config;
+mod format;
 mod found;
 mod host;
 mod original;
@@ -34,6 +35,7 @@ pub(crate) fn all(
     arbiters::check(timeline, &mut found);
     pacemaker::check(timeline.facts, &mut found);
     config::check(timeline, &mut found);
+    format::check(timeline.facts, &mut found);
     host::check(timeline, &mut found);
     if let Some(original) = &timeline.facts.original {
         original::check(timeline, original, &mut found);

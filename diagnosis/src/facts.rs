@@ -21,6 +21,8 @@ pub struct Facts {
     pub proxmox: Option<Proxmox>,
     /// The next start of the service on this node would run the other daemon.
     pub is_other_daemon_selected: bool,
+    /// pcs or crmsh is installed on this node.
+    pub has_conf_manager: bool,
     /// sbd watches this node.
     pub has_sbd: bool,
     /// It runs now, and has no disk.
@@ -87,6 +89,8 @@ pub struct Original {
     pub pauses: Vec<api::Pause>,
     /// When it last stored a new ring.
     pub ring_changed_ms_ago: Option<u64>,
+    /// What this machine has for corosync-rs, and it does not use.
+    pub ignores: Option<&'static str>,
 }
 
 impl From<Members> for Facts {

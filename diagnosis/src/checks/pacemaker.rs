@@ -95,13 +95,13 @@ fn fencing(pacemaker: &Pacemaker, local: &NodeState, found: &mut Found) {
         let text = "fencing (STONITH) is disabled: a failed node may still write to shared data";
         found
             .add(Warning, Cause::NoFencing, [], text)
-            .check(guide("Fence with sbd", "pacemaker"));
+            .check(guide("Fence with a fence agent", "pacemaker"));
     } else if pacemaker.lacks_fence_device {
         let text = "fencing is enabled, but there is no fence device and no watchdog timeout: \
                     nothing will fail over";
         found
             .add(Warning, Cause::NoFenceDevice, [], text)
-            .check(guide("Fence with sbd", "pacemaker"));
+            .check(guide("Fence with a fence agent", "pacemaker"));
     } else if is_pair && pacemaker.fences_without_delay {
         let text = "both nodes keep quorum when they lose each other, and no delay keeps them from \
                     fencing each other at once";

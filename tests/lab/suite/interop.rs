@@ -8,7 +8,7 @@ mod crmsh;
 mod debian;
 mod differential;
 pub(crate) mod dlm;
-mod guide;
+pub(crate) mod guide;
 mod lock_recipes;
 mod notifyd;
 mod pacemaker;

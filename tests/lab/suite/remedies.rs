@@ -29,6 +29,9 @@ fn test_of(kind: RemedyKind) -> &'static str {
         CreateOrJoin => name(&doctor::fresh_machines_become_a_cluster),
         ApplyFile | DistributeFile | RestartNode | RestartLoneDaemon | ReopenLog
         | RemoveStrayFile => name(&doctor::files_are_repaired),
+        ConvertToConf => {
+            name(&crate::interop::guide::nightly::operations_after_pcs_is_installed_late)
+        }
         RotateKey | CopyKeyFile | ApplyKeyFile => name(&doctor::keys_are_repaired),
         RemoveAbsentNode | RestoreWaitForAll => {
             name(&doctor::a_half_removed_node_is_removed_and_the_pair_survives_a_failure)

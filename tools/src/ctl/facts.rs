@@ -13,6 +13,7 @@ use corosync_client::admin::{ClientError, Event, Members, NodeState, Remedy};
 use diagnosis::{Facts, Hazard, NoDaemon, Original};
 use jiff::Timestamp;
 
+use super::init::MANAGERS;
 use crate::{Failure, agent::takeover, local_daemon::Daemon, program, proxmox, watchdog};
 
 /// How much is collected.
@@ -152,10 +153,12 @@ fn add_machine(daemon: &Daemon, facts: &mut Facts) {
         let running = ask(&["corosync-select", "--running"]);
         facts.is_other_daemon_selected =
             !running.trim().is_empty() && ask(&["corosync-select"]) != running;
+        facts.has_conf_manager = MANAGERS.iter().any(|program| Path::new(program).exists());
     }
     if let Some(original) = &mut facts.original {
         let is_whole = local.view.is_quorate && local.view.members.len() == local.nodes.len();
         original.is_ready_for_takeover = Some(takeover::preview(is_whole).is_empty());
+        original.ignores = original_file::ignored();
         facts.members.local.host.files = original_file::check();
     }
 }

@@ -42,7 +42,7 @@ pub(crate) struct Init {
 const DIRECTORY: &str = "/etc/corosync";
 
 /// Programs that read only `corosync.conf`.
-const MANAGERS: [&str; 4] = [
+pub(super) const MANAGERS: [&str; 4] = [
     "/usr/sbin/pcs",
     "/usr/bin/pcs",
     "/usr/sbin/crm",

@@ -6,12 +6,18 @@
 //! machines. In an answer, numbers are examples, `...` at the end of a word or of a line stands for
 //! the rest, and alone for any lines. `corosync-rs join` gets the last line of the last answer as
 //! its input. No other command runs, apart from setting up the machines. Two comments do what a
-//! reader does without a command: `<!-- new machine: beta -->` replaces a machine, and
-//! `<!-- EDITOR=COMMAND -->` edits a file.
+//! reader does without a command: `<!-- new machine: beta -->` replaces a machine, or with `each`
+//! all, and `<!-- only with corosync.conf -->` skips the next block if the cluster has the other
+//! format.
+
+pub(crate) mod nightly;
+mod site;
 
 use std::{
+    fs,
     process::{Child, Stdio},
-    time::Instant,
+    thread,
+    time::{Duration, Instant},
 };
 
 use lab::{
@@ -19,21 +25,37 @@ use lab::{
     system_tests,
 };
 
+use self::site::{Debian, Pcs, Site};
+
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::Machines;
-    system_tests![
+    let sample = system_tests![
         [] an_answer_may_differ_from_the_guide_in_its_numbers_and_in_what_is_left_out,
         [Machines(&[])] the_commands_of_the_guide_do_what_it_says,
         [Machines(DEVICE_PACKAGES)] the_commands_for_two_nodes_do_what_the_guide_says,
         [Machines(PACEMAKER_PACKAGES)] the_commands_for_a_virtual_ip_do_what_the_guide_says,
-    ]
+    ];
+    [sample, nightly::tests()].concat()
 }
 
+/// Each page continues with the cluster that the previous one leaves behind.
 fn the_commands_of_the_guide_do_what_it_says() {
-    follow(GUIDE, Containers::boot(4, 2, &[]), 4);
+    let machines = Containers::boot(4, 2, &[]);
+    let mut reader = Reader::new(Site::new(machines, 4, Pcs::OnDemand, Debian::Stopped));
+    reader.follow(&page("getting-started"));
+    reader.follow(&without("operations", &[CONVERT]));
+    reader.follow(&page("troubleshooting"));
 }
 
 fn the_commands_for_two_nodes_do_what_the_guide_says() {
+    pair_with_third_machine(Pcs::Before, Debian::Stopped).follow(&page("two-nodes"));
+}
+
+fn the_commands_for_a_virtual_ip_do_what_the_guide_says() {
+    virtual_ip_with_sbd(Debian::Stopped);
+}
+
+fn pair_with_third_machine(pcs: Pcs, debian: Debian) -> Reader {
     let machines = Containers::boot(3, 1, DEVICE_PACKAGES);
     machines.run(3, "cp /opt/arbiter.deb /root/corosync-arbiter_1_amd64.deb");
     let key = machines.run(
@@ -53,21 +75,20 @@ fn the_commands_for_two_nodes_do_what_the_guide_says() {
         3,
         "/var/lib/dpkg/info/corosync-qnetd.postinst configure; systemctl start corosync-qnetd",
     );
-    follow(
-        include_str!("../../../../docs/guide/two-nodes.md"),
-        machines,
-        2,
-    );
+    Reader::new(Site::new(machines, 2, pcs, debian))
 }
 
-fn the_commands_for_a_virtual_ip_do_what_the_guide_says() {
+fn virtual_ip_with_sbd(debian: Debian) {
     let machines = Containers::boot(3, 1, PACEMAKER_PACKAGES);
     machines.run_on(&[1, 2, 3], CONFINE_SBD);
-    follow(
-        include_str!("../../../../docs/guide/pacemaker.md"),
-        machines,
-        3,
-    );
+    let titles = [
+        "Create the cluster",
+        "Fence with sbd",
+        "Add the address",
+        "Test the failover",
+    ];
+    Reader::new(Site::new(machines, 3, Pcs::OnDemand, debian))
+        .follow(&sections("pacemaker", &titles));
 }
 
 const DEVICE_PACKAGES: &[&str] = &[
@@ -75,56 +96,44 @@ const DEVICE_PACKAGES: &[&str] = &[
     "corosync-qnetd",
     "openssh-client",
     "openssh-server",
+    "pcs",
 ];
 const PACEMAKER_PACKAGES: &[&str] = &["pcs", "resource-agents", "sbd"];
 
-const ERASE: &str = "systemctl stop corosync && rm -rf /etc/corosync/* /var/lib/corosync/*";
+const CONVERT: &str = "Change the file format";
 
-/// Types the commands of these pages. `each#` means the first `nodes` machines.
-fn follow(pages: &str, machines: Containers, nodes: NodeNumber) {
-    let each: Vec<_> = (1..=nodes).collect();
-    machines.run_on(&each, "cp /opt/ours.deb /root/corosync-rs_1_amd64.deb");
-    let mut reader = Reader {
-        machines,
-        each,
-        editor: String::new(),
-        said: String::new(),
-        faults: Vec::new(),
-    };
-    let (mut section, mut begin, mut commands) = (String::new(), Instant::now(), 0);
-    for item in items(&of_these_machines(pages)) {
-        match item {
-            Item::Section(title) => {
-                if commands > 0 {
-                    println!(
-                        "{:5.1} s for {commands} commands: {section}",
-                        begin.elapsed().as_secs_f64()
-                    );
-                }
-                (section, begin, commands) = (title, Instant::now(), 0);
-            }
-            Item::Editor(command) => reader.editor = command,
-            Item::NewMachine(number) => drop(reader.machines.run(number, ERASE)),
-            Item::Typed {
-                place,
-                command,
-                answer,
-            } => {
-                commands += 1;
-                let command = complete(&command, &reader.said);
-                reader.run(&place, &command, &answer);
-            }
-        }
-    }
-    assert!(reader.faults.is_empty(), "{}", reader.faults.join("\n\n"));
+fn page(name: &str) -> String {
+    let path = format!("{}/../../docs/guide/{name}.md", env!("CARGO_MANIFEST_DIR"));
+    fs::read_to_string(path).expect("read a page of the guide")
 }
 
-/// Each page continues with the cluster that the previous one leaves behind.
-const GUIDE: &str = concat!(
-    include_str!("../../../../docs/guide/getting-started.md"),
-    include_str!("../../../../docs/guide/operations.md"),
-    include_str!("../../../../docs/guide/troubleshooting.md"),
-);
+/// The sections of a page that have these titles.
+fn sections(name: &str, titles: &[&str]) -> String {
+    split_page(name, titles).0
+}
+
+/// The rest of the page.
+fn without(name: &str, titles: &[&str]) -> String {
+    split_page(name, titles).1
+}
+
+fn split_page(name: &str, titles: &[&str]) -> (String, String) {
+    let page = page(name);
+    let is_named = |section: &&str| {
+        section
+            .lines()
+            .next()
+            .is_some_and(|it| titles.contains(&it))
+    };
+    let (named, others): (Vec<&str>, Vec<&str>) = page.split("\n## ").partition(is_named);
+    assert_eq!(
+        named.len(),
+        titles.len(),
+        "{name}.md lacks one of {titles:?}"
+    );
+    let join = |sections: Vec<&str>| format!("## {}\n", sections.join("\n## "));
+    (join(named), join(others))
+}
 
 /// The machines of the guide, and the networks that connect them.
 const MACHINES: [&str; 4] = ["alpha", "beta", "gamma", "delta"];
@@ -150,14 +159,17 @@ enum Item {
         command: String,
         answer: Vec<String>,
     },
-    NewMachine(NodeNumber),
-    Editor(String),
+    NewMachine(String),
+    /// The next block is for a cluster with this file.
+    OnlyWith(String),
+    EndOfBlock,
 }
 
 fn items(guide: &str) -> Vec<Item> {
     let (mut items, mut is_console, mut lines) = (Vec::new(), false, guide.lines());
     while let Some(line) = lines.next() {
         if line.starts_with("```") {
+            items.extend(is_console.then_some(Item::EndOfBlock));
             is_console = line == "```console";
         } else if is_console {
             if let Some((place, command)) = prompt(line) {
@@ -186,17 +198,9 @@ fn items(guide: &str) -> Vec<Item> {
             .strip_prefix("<!-- ")
             .and_then(|line| line.strip_suffix(" -->"))
         {
-            items.extend(
-                comment
-                    .strip_prefix("EDITOR=")
-                    .map(|command| Item::Editor(command.to_owned())),
-            );
-            items.extend(
-                comment
-                    .strip_prefix("new machine: ")
-                    .and_then(number)
-                    .map(Item::NewMachine),
-            );
+            let after = |start| comment.strip_prefix(start).map(str::to_owned);
+            items.extend(after("only with ").map(Item::OnlyWith));
+            items.extend(after("new machine: ").map(Item::NewMachine));
         }
     }
     // The time of the last section is printed, too.
@@ -226,20 +230,68 @@ fn complete(command: &str, said: &str) -> String {
 
 /// Types the commands.
 struct Reader {
-    machines: Containers,
-    each: Vec<NodeNumber>,
-    editor: String,
+    site: Site,
     /// The last answer.
     said: String,
     faults: Vec<String>,
 }
 
 impl Reader {
+    const fn new(site: Site) -> Self {
+        Self {
+            site,
+            said: String::new(),
+            faults: Vec::new(),
+        }
+    }
+
+    /// Types the commands of this text.
+    fn follow(&mut self, text: &str) {
+        let (mut section, mut begin, mut commands) = (String::new(), Instant::now(), 0);
+        let mut is_skipped = false;
+        for item in items(&of_these_machines(text)) {
+            match item {
+                Item::Section(title) => {
+                    if commands > 0 {
+                        println!(
+                            "{:5.1} s for {commands} commands: {section}",
+                            begin.elapsed().as_secs_f64()
+                        );
+                    }
+                    (section, begin, commands) = (title, Instant::now(), 0);
+                }
+                Item::OnlyWith(file) => {
+                    let machines = &self.site.machines;
+                    let is_toml = machines.has_file(1, "/etc/corosync/corosync.toml");
+                    is_skipped = is_toml != (file == "corosync.toml");
+                }
+                Item::EndOfBlock => is_skipped = false,
+                Item::NewMachine(place) => self.site.replace(&self.numbers(&place)),
+                Item::Typed { .. } if is_skipped => {}
+                Item::Typed {
+                    place,
+                    command,
+                    answer,
+                } => {
+                    commands += 1;
+                    self.run(&place, &complete(&command, &self.said), &answer);
+                    if command.starts_with("apt install") {
+                        self.site.install(&self.numbers(&place), &command);
+                    }
+                }
+            }
+        }
+        assert!(self.faults.is_empty(), "{}", self.faults.join("\n\n"));
+    }
+
+    fn numbers(&self, place: &str) -> Vec<NodeNumber> {
+        number(place).map_or_else(|| self.site.nodes.clone(), |number| vec![number])
+    }
+
     /// Runs a command on one machine or on all, and compares what it says. The state of a cluster
     /// may need some seconds until it is as the guide shows it.
     fn run(&mut self, place: &str, command: &str, answer: &[String]) {
-        let numbers: Vec<NodeNumber> =
-            number(place).map_or_else(|| self.each.clone(), |number| vec![number]);
+        let numbers = self.numbers(place);
         let shows = ["status", "history", "key status", "arbiter list"]
             .map(|word| format!("corosyncctl {word}"));
         let of_pacemaker = [
@@ -256,10 +308,11 @@ impl Reader {
             last.iter().all(is_right).then_some(())
         };
         let is_right = if is_repeatable {
-            eventually(HANG, attempt).is_some()
+            eventually(3 * HANG, attempt).is_some()
         } else {
             attempt().is_some()
         };
+        let has_failed = last.iter().any(|(succeeds, _)| !succeeds);
         let said: Vec<String> = last.into_iter().map(|(_, said)| said).collect();
         if !is_right {
             let wanted = answer.join("\n");
@@ -268,20 +321,17 @@ impl Reader {
                 said.join("\n--\n")
             ));
         }
+        // The next commands rely on this one.
+        assert!(!has_failed, "{}", self.faults.join("\n\n"));
         self.said = said.concat();
     }
 
     /// Whether the command succeeds on each machine, and what it prints.
-    fn say(&self, numbers: &[NodeNumber], command: &str) -> Vec<(bool, String)> {
+    fn say(&mut self, numbers: &[NodeNumber], command: &str) -> Vec<(bool, String)> {
         let start = |&number: &NodeNumber| {
-            let mut shell = self
-                .machines
-                .command(number, &format!("cd /root\n{command}"));
-            shell
-                .env("EDITOR", &self.editor)
-                .stdout(Stdio::piped())
-                .spawn()
-                .expect("run nsenter")
+            let script = format!("cd /root\n{command}");
+            let mut shell = self.site.machines.command(number, &script);
+            shell.stdout(Stdio::piped()).spawn().expect("run nsenter")
         };
         // All have to run before the first is waited for.
         let children: Vec<_> = numbers.iter().map(start).collect();
@@ -291,7 +341,13 @@ impl Reader {
 
             (output.status.success(), said)
         };
-        children.into_iter().map(wait).collect()
+        let waiting = thread::spawn(move || children.into_iter().map(wait).collect());
+        // The command may wait for a fence agent.
+        while !waiting.is_finished() {
+            self.site.switch_power();
+            thread::sleep(Duration::from_millis(10));
+        }
+        waiting.join().expect("the commands have ended")
     }
 }
 

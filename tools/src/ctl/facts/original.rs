@@ -94,6 +94,7 @@ fn read(daemon: &Daemon) -> Result<(NodeState, Original), Error> {
             .map_while(|index| keys.pause(index, state.host.time_ms))
             .collect(),
         ring_changed_ms_ago: ring_changed_ms_ago(&state),
+        ignores: None,
     };
     Ok((state, original))
 }

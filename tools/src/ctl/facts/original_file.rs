@@ -4,7 +4,7 @@
 use std::{fs, io::Write as _, path::Path, process::Output, time::Duration};
 
 use api::Files;
-use config::Ignored;
+use config::{Ignored, edit::ConfigText};
 
 use crate::program::{self, Program};
 
@@ -51,6 +51,16 @@ pub(super) fn check() -> Option<Files> {
             .and_then(|it| config::keyfile::path_if_exposed(&it.key_file)),
         ..Files::default()
     })
+}
+
+/// What a backup of a corosync-rs cluster has brought to this machine, and corosync ignores.
+pub(super) fn ignored() -> Option<&'static str> {
+    let conf = Path::new(FILE);
+    let Some(text) = config::cluster_text(conf) else {
+        return config::cluster_text(&conf.with_file_name(config::NATIVE)).map(|_| config::NATIVE);
+    };
+    let arbiters = ConfigText::new(&text, conf).ok()?.get("quorum.arbiters");
+    arbiters.map(|_| "the arbiter in its file, so that vote is missing")
 }
 
 fn test(file: &str) -> Option<Output> {
