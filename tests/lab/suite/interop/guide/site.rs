@@ -63,7 +63,9 @@ impl Site {
             self.machines.run_on(numbers, show);
         }
         if has("pacemaker") && self.debian != Debian::Stopped {
-            let start = "systemctl enable --quiet --now pacemaker";
+            // The package's script ignores a failed start, as without a configuration.
+            let start =
+                "systemctl enable --quiet pacemaker && { systemctl start pacemaker || true; }";
             self.machines.run_on(numbers, start);
         }
         if has("ipmitool") {
