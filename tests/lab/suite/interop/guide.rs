@@ -43,7 +43,7 @@ fn the_commands_of_the_guide_do_what_it_says() {
     let machines = Containers::boot(4, 2, &[]);
     let mut reader = Reader::new(Site::new(machines, 4, Pcs::OnDemand, Debian::Stopped));
     reader.follow(&page("getting-started"));
-    reader.follow(&without("operations", &[CONVERT]));
+    reader.follow(&without("operations", &[CONVERT, BACKUP]));
     reader.follow(&page("troubleshooting"));
 }
 
@@ -100,7 +100,9 @@ const DEVICE_PACKAGES: &[&str] = &[
 ];
 const PACEMAKER_PACKAGES: &[&str] = &["pcs", "resource-agents", "sbd"];
 
+/// Sections that restart all nodes, and that only the nightly tests follow.
 const CONVERT: &str = "Change the file format";
+const BACKUP: &str = "Back up and restore";
 
 fn page(name: &str) -> String {
     let path = format!("{}/../../docs/guide/{name}.md", env!("CARGO_MANIFEST_DIR"));

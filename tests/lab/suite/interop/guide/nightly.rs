@@ -9,7 +9,8 @@ use lab::{
 };
 
 use super::{
-    CONVERT, DEVICE_PACKAGES, PACEMAKER_PACKAGES, Reader, page, pair_with_third_machine, sections,
+    BACKUP, CONVERT, DEVICE_PACKAGES, PACEMAKER_PACKAGES, Reader, page, pair_with_third_machine,
+    sections,
     site::{Debian, Pcs, Site},
     virtual_ip_with_sbd, without,
 };
@@ -30,7 +31,6 @@ pub(super) fn tests() -> Vec<Test> {
 const PCS: &[&str] = &["pcs"];
 const AGENT_PACKAGES: &[&str] = &["pcs", "resource-agents", "fence-agents", "ipmitool"];
 
-const BACKUP: &str = "Back up and restore";
 const METRICS: &str = "Export metrics to Prometheus";
 
 /// The guide's numbers are only examples, so this asks for the third vote.
