@@ -51,7 +51,7 @@ use self::{
     top::Top,
     what_if::WhatIf,
 };
-use crate::{Failure, local_daemon::Daemon, say};
+use crate::{ErrorCode, Failure, local_daemon::Daemon, say};
 
 /// Inspect and manage the cluster.
 #[derive(Debug, Parser)]
@@ -63,7 +63,8 @@ struct Options {
     /// Print JSON.
     ///
     /// It is one object, whose field `format_version` is 1. Later releases with this number may add
-    /// fields, but do not remove, rename or retype any.
+    /// fields, but do not remove, rename or retype any. An error has the fields `error`, a text, and
+    /// `code`, a stable name for its kind.
     #[arg(long, global = true)]
     json: bool,
 
@@ -190,6 +191,7 @@ pub fn main() -> ExitCode {
         if error.use_stderr() && std::env::args_os().any(|argument| argument == "--json") {
             let text = error.to_string();
             print_error(
+                ErrorCode::Usage,
                 text.lines()
                     .next()
                     .unwrap_or_default()
@@ -204,18 +206,22 @@ pub fn main() -> ExitCode {
 fn conclude(result: Result<u8, Failure>, as_json: bool) -> ExitCode {
     match result {
         Ok(code) => ExitCode::from(code),
-        Err(Failure { message, code }) => {
+        Err(Failure {
+            message,
+            code,
+            kind,
+        }) => {
             if !message.is_empty() {
-                complain(as_json, &message);
+                complain(as_json, kind, &message);
             }
             ExitCode::from(code)
         }
     }
 }
 
-fn complain(as_json: bool, message: &str) {
+fn complain(as_json: bool, code: ErrorCode, message: &str) {
     if as_json {
-        print_error(message);
+        print_error(code, message);
     }
     // The message may quote an argument or another node, and must not control the terminal.
     let message = message.replace(
@@ -225,9 +231,9 @@ fn complain(as_json: bool, message: &str) {
     say(&format!("corosyncctl: {message}"));
 }
 
-fn print_error(message: &str) {
+fn print_error(code: ErrorCode, message: &str) {
     // A failed write cannot be reported anywhere.
-    let _ = print_json(&json!({ "error": message }));
+    let _ = print_json(&json!({ "error": message, "code": code }));
 }
 
 fn run(options: &Options) -> Result<Exit, Failure> {

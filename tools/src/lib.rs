@@ -9,6 +9,7 @@ mod agent;
 pub mod compat;
 pub mod ctl;
 mod duration;
+mod error_code;
 mod local_daemon;
 mod node_list;
 mod pacemaker;
@@ -31,7 +32,7 @@ use corosync_client::{
     admin::{ClientError, ErrorKind},
 };
 
-use self::local_daemon::Daemon;
+use self::{error_code::ErrorCode, local_daemon::Daemon};
 
 /// Runs the tool that `argv[0]` names, or `corosyncctl` by default.
 pub fn main() -> ExitCode {
@@ -54,6 +55,7 @@ pub(crate) struct Failure {
     pub(crate) message: String,
     /// Exit status of the process.
     pub(crate) code: u8,
+    pub(crate) kind: ErrorCode,
 }
 
 impl Failure {
@@ -67,7 +69,13 @@ impl Failure {
         Self {
             message: message.to_string(),
             code,
+            kind: ErrorCode::of_status(code),
         }
+    }
+
+    /// The same failure, with a kind that says more than its exit status.
+    pub(crate) fn of_kind(self, kind: ErrorCode) -> Self {
+        Self { kind, ..self }
     }
 
     /// Writes the message to standard error.
@@ -92,7 +100,8 @@ impl From<io::Error> for Failure {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         match error {
-            Error::NotRunning(_) => Self::new(format_args!("{error}; see `corosyncctl doctor`")),
+            Error::NotRunning(_) => Self::new(format_args!("{error}; see `corosyncctl doctor`"))
+                .of_kind(ErrorCode::NotRunning),
             error => Self::new(error),
         }
     }
@@ -109,6 +118,7 @@ impl From<ClientError> for Failure {
                     "the original corosync runs on this node, and this command needs corosync-rs; \
                      status, doctor, history and takeover work with both",
                 )
+                .of_kind(ErrorCode::NotRunning)
             }
             ClientError::NotRunning { socket }
                 if *socket == api::socket_name(None)
@@ -118,6 +128,10 @@ impl From<ClientError> for Failure {
             }
             ClientError::NotRunning { .. } => {
                 Self::new(format_args!("{error}; see `corosyncctl doctor`"))
+                    .of_kind(ErrorCode::NotRunning)
+            }
+            ClientError::Daemon(refusal) if refusal.kind == ErrorKind::Forbidden => {
+                Self::new(error).of_kind(ErrorCode::Forbidden)
             }
             ClientError::Daemon(refusal) if refusal.kind == ErrorKind::Busy => {
                 Self::with_code(error, local_daemon::BUSY)

@@ -88,7 +88,9 @@ pub(super) fn run(options: &Options, daemon: &Daemon, as_json: bool) -> Result<E
         for list in session.watch_claims(query) {
             match list.map_err(failure)? {
                 Watched::Known(list) => show(list)?,
-                Watched::Unknown(reason) => complain(as_json, &reason),
+                Watched::Unknown(reason) => {
+                    complain(as_json, crate::ErrorCode::OutcomeUnknown, &reason)
+                }
             }
         }
     } else {

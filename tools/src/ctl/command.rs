@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::{Exit, findings, print};
 use crate::{
-    Failure,
+    ErrorCode, Failure,
     local_daemon::{BUSY, Daemon},
 };
 
@@ -19,6 +19,9 @@ use crate::{
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Report {
     pub(super) outcome: Outcome,
+    /// Present if the command has failed, as in every error.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) code: Option<ErrorCode>,
     pub(super) message: String,
     /// Why nodes have rejected the change.
     pub(super) rejections: BTreeMap<u32, Vec<String>>,
@@ -45,6 +48,11 @@ impl Report {
     pub(super) fn new(outcome: Outcome, message: impl Into<String>) -> Self {
         Self {
             outcome,
+            code: match outcome {
+                Outcome::Applied | Outcome::Unchanged => None,
+                Outcome::Rejected => Some(ErrorCode::Refused),
+                Outcome::Unknown => Some(ErrorCode::OutcomeUnknown),
+            },
             message: message.into(),
             ..Self::default()
         }
@@ -95,7 +103,13 @@ pub(super) fn failure(daemon: &Daemon, error: ClientError, context: &str) -> Fai
         ErrorKind::NoQuorum => {
             Failure::with_code(format_args!("{context}{message}"), Exit::NotQuorate as u8)
         }
-        _ => Failure::new(format_args!("{context}{message}")),
+        _ => Failure::new(format_args!("{context}{message}")).of_kind(match kind {
+            ErrorKind::Forbidden => ErrorCode::Forbidden,
+            ErrorKind::Refused | ErrorKind::Rejected => ErrorCode::Refused,
+            ErrorKind::InProgress => ErrorCode::Busy,
+            ErrorKind::OutcomeUnknown => ErrorCode::OutcomeUnknown,
+            _ => ErrorCode::Failed,
+        }),
     }
 }
 

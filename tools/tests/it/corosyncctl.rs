@@ -357,6 +357,7 @@ fn a_wrong_period_is_refused_also_as_json() {
         let value: serde_json::Value = serde_json::from_str(&text).expect("JSON");
         assert!(
             code == 2
+                && value["code"] == "usage"
                 && value["error"]
                     .as_str()
                     .is_some_and(|error| error.contains("--since")),
@@ -375,6 +376,7 @@ fn without_a_daemon_it_says_so() {
     assert_eq!(code, 1);
     assert!(said.contains("the daemon is not running"), "{said}");
     let value: serde_json::Value = serde_json::from_str(&text).expect("JSON");
+    assert_eq!(value["code"], "not_running");
     assert!(
         value["error"]
             .as_str()
@@ -700,8 +702,10 @@ fn a_change_says_whether_it_was_refused_or_waits_or_its_outcome_is_unknown() {
             code == 3 && said.contains("retry with --force"),
             "{code} {said}"
         );
+        assert_eq!(json(&mut daemon, arguments).1["code"], "no_quorum");
         daemon.outcome = Err(Error::new(ErrorKind::OutcomeUnknown, "a node is lost"));
         let (code, value) = json(&mut daemon, arguments);
+        assert_eq!(value["code"], "outcome_unknown");
         assert_eq!((code, &value["outcome"]), (5, &json!("unknown")));
         assert!(
             !value.to_string().contains("nothing has changed"),

@@ -13,7 +13,7 @@ use corosync_client::admin::{Command, Node, NodeState};
 
 use super::{Force, refused, report};
 use crate::{
-    Failure,
+    ErrorCode, Failure,
     ctl::{
         Exit,
         command::{self, Outcome, Report},
@@ -68,7 +68,8 @@ impl File {
         if rustix::fs::access(&file.path, rustix::fs::Access::WRITE_OK)
             == Err(rustix::io::Errno::ACCESS)
         {
-            return Err(Failure::new("only root may change the configuration"));
+            return Err(Failure::new("only root may change the configuration")
+                .of_kind(ErrorCode::Forbidden));
         }
         if proxmox::uses(daemon) {
             return file.into_original();
@@ -162,6 +163,7 @@ impl File {
             Failure::new(format_args!(
                 "there is no node {name:?} in the configuration"
             ))
+            .of_kind(ErrorCode::NotFound)
         })?;
         let nodeid = number(&nodes[index]);
         Ok(NodeEntry { index, nodeid })
@@ -283,7 +285,7 @@ impl File {
             local.join(", "),
             self.path.display()
         );
-        complain(as_json, &reason);
+        complain(as_json, ErrorCode::Refused, &reason);
         Some(Exit::Config)
     }
 
@@ -324,7 +326,7 @@ impl File {
             FileOwner::Proxmox => cluster_file::objection(&self.before, &self.text),
         };
         if let Some(reason) = objection {
-            complain(as_json, &reason);
+            complain(as_json, ErrorCode::Refused, &reason);
             return Ok(Some(Exit::Config));
         }
         self.text
@@ -341,6 +343,7 @@ impl File {
         if let Some(objection) = self.objection_of_sbd(daemon) {
             complain(
                 as_json,
+                ErrorCode::Refused,
                 &format!("nothing has changed, because {objection}"),
             );
             return Ok(Some(Exit::Config));
