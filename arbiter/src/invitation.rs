@@ -7,8 +7,10 @@
 //! | 1..33  | key     |                                             |
 //! | ..     | cluster | its name, for people: 1 to 64 bytes         |
 //! | last 2 | check   | CRC-16; detects mistakes, and is no defence |
+//!
+//! A [`Confirmation`] has the 8 bytes of the key's id in place of the key and the name.
 
-use protocol::arbiter::ArbiterKey;
+use protocol::arbiter::{ArbiterKey, ArbiterKeyId};
 use zeroize::Zeroizing;
 
 /// All that an arbiter knows about a cluster.
@@ -17,6 +19,25 @@ pub struct Invitation {
     cluster: String,
     /// The key that the cluster shares with this arbiter, and with no other.
     pub key: ArbiterKey,
+}
+
+/// What `corosyncctl arbiter add` prints for an arbiter that the cluster has already. It is no secret.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Confirmation(pub ArbiterKeyId);
+
+impl Confirmation {
+    /// The text, which looks like a short invitation.
+    pub fn to_text(self) -> String {
+        let Self(ArbiterKeyId(id)) = self;
+        invitation::encode(&[&[FORMAT][..], &id.to_be_bytes()].concat())
+    }
+
+    /// Parses the output of [`to_text`](Self::to_text). `None` for any other text.
+    pub fn from_text(text: &str) -> Option<Self> {
+        let content = invitation::decode(text)?;
+        let id = content.strip_prefix(&[FORMAT])?.try_into().ok()?;
+        Some(Self(ArbiterKeyId(u64::from_be_bytes(id))))
+    }
 }
 
 /// Why a text is not an invitation for an arbiter.

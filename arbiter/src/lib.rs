@@ -21,7 +21,7 @@ use protocol::{
 use throttle::Throttle;
 use tracing::{info, warn};
 
-pub use self::invitation::{Invitation, InvitationError};
+pub use self::invitation::{Confirmation, Invitation, InvitationError};
 
 /// The clusters of one arbiter. Only an invitation adds one, so datagrams cannot make its memory
 /// grow without bound.

@@ -2,6 +2,7 @@
 
 #![forbid(unsafe_code)]
 
+mod join;
 mod record_file;
 mod service;
 mod store;
@@ -48,7 +49,13 @@ Exit status:
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Serve one more cluster: read the invitation from `corosyncctl arbiter add`.
-    Join,
+    ///
+    /// If this machine has that key already, nothing changes, and the command succeeds.
+    Join {
+        /// Print one JSON object, with the field `outcome`, or with `error` and `code`.
+        #[arg(long)]
+        json: bool,
+    },
     /// List the clusters that were joined, with the ids of their keys.
     List,
     /// Stop serving a cluster, and delete its key and its record.
@@ -85,35 +92,7 @@ fn run(command: Command, store: Store) -> Result<String, String> {
     let failed = |error| store.explain(&error);
     let row = |it: &Invitation| format!("{}  {}\n", it.key.id(), it.cluster());
     match command {
-        Command::Join => {
-            let known = store.read().map_err(failed)?.invitations;
-            let line = invitation::read_hidden()
-                .map_err(|error| format!("cannot read the invitation: {error}"))?;
-            let new = Invitation::from_text(str::from_utf8(&line).unwrap_or_default());
-            let new = new.map_err(|error| error.to_string())?;
-            store.add(&new).map_err(failed)?;
-            let mut text = format!(
-                "This machine is now an arbiter of the cluster \"{}\".\n",
-                new.cluster()
-            );
-            for other in known
-                .iter()
-                .filter(|it| it.cluster() == new.cluster() && **it != new)
-            {
-                let id = other.key.id();
-                text += &format!(
-                    "It has another key for that name, {id}: see `corosync-arbiter list`.\n"
-                );
-            }
-            if !store.is_served() {
-                text += &format!(
-                    "The service is not running: see `systemctl status corosync-arbiter`, or run \
-                     `corosync-arbiter --state-dir {} serve`.\n",
-                    store.0.display()
-                );
-            }
-            Ok(text)
-        }
+        Command::Join { json } => join::run(&store, json),
         Command::List => {
             let mut stored = store.read().map_err(failed)?;
             for key in stored.invitations.iter().map(|it| it.key.id()) {

@@ -7,20 +7,27 @@
 //! | bytes | field     | note                                                         |
 //! |--------|-----------|--------------------------------------------------------------|
 //! | 0      | format    | 1                                                            |
-//! | 1..17  | secret    |                                                              |
+//! | 1..17  | secret    | 12 random bytes, and a tag of 4: see [`Invitee`]             |
 //! | ..     | addresses | for each: link u8, 4 or 6, the address, and the TCP port u16 |
 //! | last 2 | check     | detects mistakes; it is no protection                        |
+//!
+//! For a node that is a member already, the line has no addresses, and opens nothing. It only lets
+//! `corosync-rs join` at the other end of a pipe check that it runs on that node.
 
 use std::net::{IpAddr, SocketAddr};
 
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use sha2::Sha256;
 use zeroize::Zeroizing;
+
+use crate::Config;
 
 /// The content of the line.
 #[derive(Clone, Eq, PartialEq)]
 pub struct InvitationLine {
     /// The secret that the joining machine must know.
     pub secret: Zeroizing<[u8; 16]>,
-    /// The node's addresses by link, at least one.
+    /// The node's addresses by link. None if the invited node is a member already.
     pub addresses: Vec<(u8, SocketAddr)>,
 }
 
@@ -29,6 +36,45 @@ impl std::fmt::Debug for InvitationLine {
         f.debug_struct("InvitationLine")
             .field("addresses", &self.addresses)
             .finish_non_exhaustive()
+    }
+}
+
+/// The node that an invitation is for.
+///
+/// The tag in the secret is a MAC of this under the cluster key. So a machine that has joined
+/// recognises its invitations without presenting them, which would change the node list or raise the
+/// alarm for a second use. Whoever lacks the key cannot tell the tag from random bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct Invitee<'a> {
+    /// Its name.
+    pub name: &'a str,
+    /// The first `config_version` that can list it as invited, or 0 if the list has it so already.
+    /// A machine that was removed, or whose addresses should change, has an older file.
+    pub since: u64,
+}
+
+const RANDOM_BYTES: usize = 12;
+
+/// For how many versions of the file a machine recognises the invitation with which it has joined.
+const VERSIONS_MAX: usize = 256;
+
+impl Invitee<'_> {
+    /// Turns random bytes into the secret of an invitation into this cluster.
+    pub fn tag(self, secret: &mut [u8; 16], cluster: &Config) {
+        let key = cluster.executive.links.protection.key();
+        let key = key.map_or(&[][..], |key| key.0.as_slice());
+        let (random, tag) = secret.split_at_mut(RANDOM_BYTES);
+        let mac = Hmac::<Sha256>::new_from_slice(key)
+            .expect("HMAC takes keys of any length")
+            .chain_update("corosync join tag")
+            .chain_update(random)
+            .chain_update(self.since.to_be_bytes())
+            .chain_update(&cluster.cluster.name)
+            .chain_update([0])
+            .chain_update(self.name)
+            .finalize()
+            .into_bytes();
+        tag.copy_from_slice(&mac[..tag.len()]);
     }
 }
 
@@ -51,6 +97,17 @@ pub enum InvitationError {
 const FORMAT: u8 = 1;
 
 impl InvitationLine {
+    /// Whether the machine with this configuration is the node that the invitation is for.
+    pub fn is_for(&self, own: &Config) -> bool {
+        let name = &own.cluster.local.name;
+        let recent = (0..=own.version()).rev().take(VERSIONS_MAX);
+        recent.chain([0]).any(|since| {
+            let mut secret = self.secret.clone();
+            Invitee { name, since }.tag(&mut secret, own);
+            secret == self.secret
+        })
+    }
+
     /// The text to type.
     pub fn to_text(&self) -> String {
         let mut bytes = Zeroizing::new(vec![FORMAT]);
@@ -77,9 +134,7 @@ impl InvitationLine {
             return Err(InvitationError::Later);
         }
         let (secret, rest) = rest.split_first_chunk::<16>().ok_or(damaged)?;
-        let addresses = addresses(rest)
-            .filter(|addresses| !addresses.is_empty())
-            .ok_or(damaged)?;
+        let addresses = addresses(rest).ok_or(damaged)?;
         Ok(Self {
             secret: Zeroizing::new(*secret),
             addresses,
@@ -138,6 +193,37 @@ mod tests {
             Ok(line())
         );
         assert!(!format!("{:?}", line()).contains("90"), "0x5a is 90");
+    }
+
+    #[test]
+    fn only_the_invited_node_recognises_an_invitation() {
+        let node = |cluster: &str, key: u8, name: &str, version: u64| {
+            let directory = tempfile::tempdir().unwrap();
+            std::fs::write(directory.path().join("key"), [key; 128]).unwrap();
+            let text = format!(
+                "[totem]\ncluster_name = {cluster:?}\nkeyfile = \"key\"\nconfig_version = {version}\n\
+                 [[nodelist.node]]\nnodeid = 1\nname = {name:?}\nring0_addr = \"127.0.0.1\"\n"
+            );
+            crate::parse(&text, "corosync.toml", directory.path()).unwrap()
+        };
+        let invite = |since| {
+            let mut line = line();
+            let name = "beta";
+            Invitee { name, since }.tag(&mut line.secret, &node("shop", 1, "alpha", 4));
+            line
+        };
+        assert!(invite(5).is_for(&node("shop", 1, "beta", 5)));
+        assert!(invite(5).is_for(&node("shop", 1, "beta", 100)));
+        assert!(invite(0).is_for(&node("shop", 1, "beta", 1 << 40)));
+        for other in [
+            node("mail", 1, "beta", 5),
+            node("shop", 2, "beta", 5),
+            node("shop", 1, "gamma", 5),
+            // It was removed, and the key has stayed.
+            node("shop", 1, "beta", 4),
+        ] {
+            assert!(!invite(5).is_for(&other), "{}", other.text);
+        }
     }
 
     #[test]

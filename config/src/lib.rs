@@ -24,6 +24,7 @@ pub mod keyfile;
 pub mod keys;
 mod loader;
 mod neighbour;
+pub mod new_node;
 mod parser;
 mod pasted;
 pub mod replace;

@@ -84,6 +84,8 @@ pub(crate) enum Command {
     /// Run `corosyncctl node add` on a cluster node to get an invitation. This command asks for it,
     /// or reads it from standard input. It then downloads the configuration and the cluster key
     /// from that node, and starts the daemon if systemd is running.
+    ///
+    /// If this machine is the invited node already, it keeps its files, and the command succeeds.
     Join {
         /// Refused, with advice: it is probably an invitation.
         #[arg(hide = true)]
@@ -99,6 +101,10 @@ pub(crate) enum Command {
         /// Replace an existing configuration, keeping the old file as a backup.
         #[arg(long)]
         force: bool,
+
+        /// Print one JSON object, with the field `outcome`, or with `error` and `code`.
+        #[arg(long)]
+        json: bool,
     },
 }
 

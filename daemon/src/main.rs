@@ -76,7 +76,8 @@ fn main() -> ExitCode {
             arguments,
             directory,
             force,
-        }) => join::run(&arguments, &directory, force).into(),
+            json,
+        }) => join::run(&arguments, &directory, force, json).into(),
         None if cli.test => validate::check(&config_file).into(),
         None => start(cli, config_file, choice),
     }

@@ -2,6 +2,7 @@
 //!
 //! It complements corosync's own tools, which are in [`crate::compat`].
 
+mod addresses;
 mod admit;
 mod arbiter;
 mod claims;

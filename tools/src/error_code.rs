@@ -16,6 +16,8 @@ pub(crate) enum ErrorCode {
     OutcomeUnknown,
     Busy,
     Refused,
+    /// What the command should create exists, but differs.
+    Conflict,
     NoLeader,
     Locked,
     LockLost,

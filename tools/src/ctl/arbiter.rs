@@ -1,13 +1,14 @@
 //! `corosyncctl arbiter`: lists, adds, replaces and removes the arbiters of a running cluster.
 
 use std::{
+    collections::BTreeSet,
     fs,
     net::{SocketAddr, ToSocketAddrs as _},
     thread,
     time::{Duration, Instant},
 };
 
-use arbiter::Invitation;
+use arbiter::{Confirmation, Invitation};
 use clap::{Args, Subcommand};
 use config::arbiters::{self, ListedArbiter};
 use corosync_client::admin::{self, ArbiterStatus, NodeState, Remedy};
@@ -17,11 +18,12 @@ use serde_json::json;
 
 use super::{
     Exit,
-    config::{File, Force, refused, report},
+    command::{self, Outcome},
+    config::{File, Force, conflict, refused, report},
     print,
     style::{Span, Text, Tone, heading, plain},
 };
-use crate::{Failure, local_daemon::Daemon, proxmox, say, watchdog};
+use crate::{ErrorCode, Failure, join, local_daemon::Daemon, proxmox, say, watchdog};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Arbiter {
@@ -32,8 +34,13 @@ pub(crate) enum Arbiter {
     /// The invitation is a secret, and is for one machine only. It cannot be printed again: use
     /// --replace to get a new one. Over SSH: `corosyncctl arbiter add HOST | ssh root@HOST
     /// corosync-arbiter join`.
+    ///
+    /// If the cluster has this arbiter already, nothing changes. The line that is printed then has
+    /// no key, and `corosync-arbiter join` succeeds with it only on the machine that has the key.
     Add(Add),
     /// Remove an arbiter. Removing the last one removes the quorum device.
+    ///
+    /// If there is no such arbiter, nothing changes, and the command succeeds.
     Remove {
         /// One of its addresses, or its host name.
         address: String,
@@ -77,7 +84,20 @@ pub(super) fn run(arbiter: &Arbiter, daemon: &Daemon, as_json: bool) -> Result<E
         Arbiter::Remove { address, force } => {
             let mut file = File::read(daemon)?;
             let mut all = listed(&file)?;
-            let removed = all.remove(find(&all, address)?);
+            let addresses = resolve(address)?;
+            let Some(index) = find(&all, &addresses) else {
+                if file
+                    .state
+                    .arbiters()
+                    .iter()
+                    .any(|it| overlap(&it.addresses, &addresses))
+                {
+                    return Err(not_applied(&file));
+                }
+                let found = format!("the cluster has no arbiter at {}", addresses[0]);
+                return command::tell_unchanged(daemon, &found, as_json);
+            };
+            let removed = all.remove(index);
             let leave = leave_hint(&removed);
             store(&mut file, &all)?;
             if let Some(exit) = file.distribute(daemon, *force, as_json)? {
@@ -188,37 +208,47 @@ fn add(options: &Add, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
             "the nodes send an arbiter's secret to each other, so the cluster needs a key, and this one has none",
         ));
     }
-    let replaced = options
-        .replace
-        .as_ref()
-        .map(|old| find(&all, old))
-        .transpose()?
-        .map(|at| all.remove(at));
-    let mut secret = ArbiterSecret([0; 32]);
-    getrandom::fill(&mut secret.0).map_err(Failure::new)?;
-    let key = secret.key(&config.cluster.name);
-    let mut new = ListedArbiter {
-        id: key.id(),
-        addresses: Vec::new(),
-    };
+    let mut addresses = Vec::new();
     for text in &options.addresses {
         for address in resolve(text)? {
-            check_address(&file, &all, address)?;
-            if !new.addresses.contains(&address) {
-                new.addresses.push(address);
+            if !addresses.contains(&address) {
+                addresses.push(address);
             }
         }
     }
+    let replaced = match &options.replace {
+        Some(old) => find(&all, &resolve(old)?).map(|index| all.remove(index)),
+        None => None,
+    };
+    match (find(&all, &addresses), &options.replace, &replaced) {
+        (Some(index), _, None) => return confirm(&file, &all[index], &addresses, options, as_json),
+        (Some(index), _, Some(_)) => {
+            return Err(conflict(format_args!(
+                "{} is already an arbiter, so it cannot replace another one",
+                all[index].addresses[0]
+            )));
+        }
+        (None, Some(old), None) => {
+            let text = format!("{old} is not an arbiter: `corosyncctl arbiter list` shows all");
+            return Err(refused(text).of_kind(ErrorCode::NotFound));
+        }
+        (None, _, _) => {}
+    }
+    for address in &addresses {
+        check_address(&file, *address)?;
+    }
+    let mut secret = ArbiterSecret([0; 32]);
+    getrandom::fill(&mut secret.0).map_err(Failure::new)?;
+    let key = secret.key(&config.cluster.name);
+    let new = ListedArbiter {
+        id: key.id(),
+        addresses,
+    };
     all.push(new.clone());
     store(&mut file, &all)?;
     if let Some(name) = &options.prefer {
-        let nodeid = file
-            .find(name)?
-            .nodeid
-            .ok_or_else(|| refused(format!("{name} has no nodeid")))?;
-        file.text
-            .set(PREFERRED, &nodeid.to_string())
-            .map_err(refused)?;
+        let nodeid = nodeid_of(&file, name)?;
+        file.text.set(PREFERRED, &nodeid).map_err(refused)?;
     }
     let had_two_node = file.text.get("quorum.two_node").is_some();
     file.text.unset("quorum.two_node").map_err(refused)?;
@@ -270,9 +300,81 @@ fn add(options: &Add, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
             new.addresses[0].port()
         ));
     }
-    let json = json!({ "invitation": *invitation, "addresses": new.addresses });
+    let json = json!({
+        "outcome": Outcome::Applied,
+        "invitation": *invitation,
+        "addresses": new.addresses,
+    });
     print(as_json, &json, &format!("{}\n", *invitation))?;
     Ok(Exit::Done)
+}
+
+/// `arbiter add` for an arbiter that is listed. Two machines must never share a key, so this prints
+/// only the key's id, by which `corosync-arbiter join` at the other end of a pipe can tell whether
+/// its machine has joined.
+fn confirm(
+    file: &File,
+    listed: &ListedArbiter,
+    addresses: &[SocketAddr],
+    options: &Add,
+    as_json: bool,
+) -> Result<Exit, Failure> {
+    let at = join(&listed.addresses, " and ");
+    let replace = Remedy::ReplaceArbiter {
+        address: listed.addresses[0].to_string(),
+    };
+    if BTreeSet::from_iter(addresses) != BTreeSet::from_iter(&listed.addresses) {
+        return Err(conflict(format_args!(
+            "the cluster already has this arbiter, but at {at}, not at {}; see \"Replace or remove \
+             an arbiter\" in /usr/share/doc/corosync-rs/two-nodes.md",
+            join(addresses, " and ")
+        )));
+    }
+    if let Some(name) = &options.prefer
+        && file.text.get(PREFERRED) != Some(nodeid_of(file, name)?)
+    {
+        return Err(conflict(format_args!(
+            "{at} is already an arbiter, but {PREFERRED} is not the id of {name}; see \"Add an \
+             arbiter\" in /usr/share/doc/corosync-rs/two-nodes.md"
+        )));
+    }
+    let mut in_use = file.state.arbiters().iter();
+    let Some(arbiter) = in_use.find(|it| it.addresses == listed.addresses) else {
+        return Err(not_applied(file));
+    };
+    let line = Confirmation(listed.id).to_text();
+    if !as_json {
+        say(&format!("{at} is already an arbiter: nothing has changed."));
+        if arbiter.status == ArbiterStatus::Silent {
+            say(&format!(
+                "warning: it does not answer, and its invitation cannot be printed again; {replace}"
+            ));
+        }
+        say(
+            "This line has no key. It only lets `corosync-arbiter join` check that its machine has it:",
+        );
+    }
+    let json = json!({
+        "outcome": Outcome::Unchanged,
+        "invitation": line,
+        "addresses": listed.addresses,
+    });
+    print(as_json, &json, &format!("{line}\n"))?;
+    Ok(Exit::Done)
+}
+
+fn not_applied(file: &File) -> Failure {
+    conflict(format_args!(
+        "{} is already as asked, but the daemon has not applied that file: see `corosyncctl doctor`",
+        file.path.display()
+    ))
+}
+
+/// The id of a node, as the file has it.
+fn nodeid_of(file: &File, name: &str) -> Result<String, Failure> {
+    let nodeid = file.find(name)?.nodeid;
+    let nodeid = nodeid.ok_or_else(|| refused(format!("{name} has no nodeid")))?;
+    Ok(nodeid.to_string())
 }
 
 /// Waits until all members have stored the secret of a new arbiter, or names those that have not.
@@ -300,23 +402,7 @@ fn await_secret(daemon: &Daemon, new: &ListedArbiter) {
     }
 }
 
-fn check_address(
-    file: &File,
-    others: &[ListedArbiter],
-    address: SocketAddr,
-) -> Result<(), Failure> {
-    if others
-        .iter()
-        .any(|other| other.addresses.contains(&address))
-    {
-        return Err(refused(format!(
-            "{address} is already an arbiter. Its invitation cannot be printed again, because two \
-             machines must never share a key; {}",
-            Remedy::ReplaceArbiter {
-                address: address.to_string()
-            }
-        )));
-    }
+fn check_address(file: &File, address: SocketAddr) -> Result<(), Failure> {
     let is_local =
         |node: &corosync_client::admin::Node| node.addresses.iter().all(|ip| ip.is_loopback());
     if address.ip().is_loopback() && !file.state.nodes.values().all(is_local) {
@@ -356,19 +442,13 @@ fn store(file: &mut File, all: &[ListedArbiter]) -> Result<(), Failure> {
         .map_err(refused)
 }
 
-/// The index of the arbiter with this address or name.
-fn find(all: &[ListedArbiter], text: &str) -> Result<usize, Failure> {
-    let addresses = resolve(text)?;
-    let index = all.iter().position(|it| {
-        it.addresses
-            .iter()
-            .any(|address| addresses.contains(address))
-    });
-    index.ok_or_else(|| {
-        refused(format!(
-            "{text} is not an arbiter: `corosyncctl arbiter list` shows all"
-        ))
-    })
+/// The index of the arbiter that has one of these addresses.
+fn find(all: &[ListedArbiter], addresses: &[SocketAddr]) -> Option<usize> {
+    all.iter().position(|it| overlap(&it.addresses, addresses))
+}
+
+fn overlap(some: &[SocketAddr], others: &[SocketAddr]) -> bool {
+    some.iter().any(|address| others.contains(address))
 }
 
 /// At least one address. Of a name, the first of each family: the others may belong to other

@@ -150,6 +150,25 @@ pub(super) fn tell_applied(
     who: &str,
     as_json: bool,
 ) -> Result<Exit, Failure> {
+    tell(daemon, Outcome::Applied, done, who, as_json)
+}
+
+/// Prints that there was nothing to do, and what of an earlier change is not in effect yet.
+pub(super) fn tell_unchanged(daemon: &Daemon, found: &str, as_json: bool) -> Result<Exit, Failure> {
+    let mut text = format!("{found}: nothing has changed");
+    if !daemon.admin().node()?.view.is_quorate {
+        text += "; this partition has no quorum, so its configuration may be outdated";
+    }
+    tell(daemon, Outcome::Unchanged, &text, "each node", as_json)
+}
+
+fn tell(
+    daemon: &Daemon,
+    outcome: Outcome,
+    done: &str,
+    who: &str,
+    as_json: bool,
+) -> Result<Exit, Failure> {
     const CHANGE_MAX: Duration = Duration::from_secs(10);
     let is_changing = |state: &NodeState| {
         state
@@ -183,7 +202,7 @@ pub(super) fn tell_applied(
         waits_for,
         restart_needed,
         votes_wait_for,
-        ..Report::new(Outcome::Applied, message)
+        ..Report::new(outcome, message)
     }
     .print(as_json)
 }

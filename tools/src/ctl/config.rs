@@ -11,7 +11,7 @@ use serde_json::json;
 
 pub(super) use self::file::{File, NodeEntry};
 use super::{Exit, command, print};
-use crate::{Failure, local_daemon::Daemon};
+use crate::{ErrorCode, Failure, local_daemon::Daemon};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Config {
@@ -107,6 +107,11 @@ fn get(daemon: &Daemon, key: &str, as_json: bool) -> Result<Exit, Failure> {
 /// An invalid change or a failed precondition. Nothing has changed.
 pub(super) fn refused(error: impl Display) -> Failure {
     Failure::with_code(error, Exit::Config as u8)
+}
+
+/// What the command should create exists, but differs. Nothing has changed.
+pub(super) fn conflict(difference: impl Display) -> Failure {
+    refused(difference).of_kind(ErrorCode::Conflict)
 }
 
 /// Prints that a change was made, and what of it is not in effect yet.

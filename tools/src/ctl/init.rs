@@ -4,17 +4,27 @@ use std::{
     fs,
     net::{IpAddr, ToSocketAddrs, UdpSocket},
     path::{Path, PathBuf},
-    process::Command,
 };
 
 use clap::Args;
-use config::{edit::ConfigText, keyfile, replace};
+use config::{
+    edit::ConfigText,
+    keyfile,
+    new_node::{NewNode, SetupError, Start},
+    replace,
+};
 use nix::{ifaddrs::getifaddrs, net::if_::InterfaceFlags};
 use protocol::crypto::ClusterKey;
 use serde_json::json;
 
-use super::{Exit, command::await_quorum, config::refused, print};
-use crate::{Failure, join, local_daemon::Daemon, proxmox};
+use super::{
+    Exit,
+    addresses::are_those_of,
+    command::{Outcome, await_quorum},
+    config::{conflict, refused},
+    print,
+};
+use crate::{Failure, join, local_daemon::Daemon, node_list, proxmox};
 
 #[derive(Args, Debug)]
 pub(crate) struct Init {
@@ -34,7 +44,7 @@ pub(crate) struct Init {
     #[arg(long, value_name = "DIRECTORY")]
     directory: Option<PathBuf>,
 
-    /// Leave the cluster that this machine belongs to. Its files are kept as backups.
+    /// Leave the cluster that this machine belongs to, even if it has this name. Its files are kept as backups.
     #[arg(long)]
     force: bool,
 }
@@ -78,11 +88,7 @@ pub(super) fn run(init: &Init, daemon: &Daemon, as_json: bool) -> Result<Exit, F
         ));
     }
     if !init.force && !replace::is_vacant(directory) {
-        let text = format!(
-            "{} already contains a cluster configuration; see --force in `corosyncctl init --help`",
-            directory.display()
-        );
-        return Err(refused(text));
+        return repeat(init, directory, daemon, as_json);
     }
     let host = rustix::system::uname()
         .nodename()
@@ -100,48 +106,119 @@ pub(super) fn run(init: &Init, daemon: &Daemon, as_json: bool) -> Result<Exit, F
     let is_managed =
         init.directory.is_none() && MANAGERS.iter().any(|program| Path::new(program).exists());
     let template = if is_managed { CONF } else { TOML };
-    let file = write(directory, &template, init, &name, &addresses)?;
-
-    if init.directory.is_none() {
-        let failed =
-            |error| Failure::new(format_args!("{} was written, but {error}", file.display()));
-        config::selection::select_this_daemon().map_err(failed)?;
-    }
-    let is_started = init.directory.is_none() && Path::new("/run/systemd/system").exists();
-    let next = if is_started {
-        start(daemon, &file)?;
-        "It is running. `corosyncctl node add NAME` invites the next node.".to_owned()
+    let node = write(directory, &template, init, &name, &addresses)?;
+    let start = node.start()?;
+    let next = if start == Start::Manual {
+        node.how_to_start()
     } else {
-        format!(
-            "Start its daemon, for example with `corosync -c {}`.",
-            file.display()
-        )
+        await_quorum(daemon)?;
+        "It is running. `corosyncctl node add NAME` invites the next node.".to_owned()
     };
     let text = format!(
         "This machine is node 1 {name:?} of the new cluster {:?}, at {}. Its configuration is \
          {}{}.\n{next}\n",
         init.name,
         addresses.join(" and "),
-        file.display(),
+        node.file.display(),
         if is_managed {
             ", because pcs or crmsh is installed"
         } else {
             ""
         },
     );
-    let json = json!({ "name": name, "addresses": addresses, "file": file, "started": is_started });
+    let json = json!({
+        "outcome": Outcome::Applied,
+        "name": name,
+        "addresses": addresses,
+        "file": node.file,
+        "started": start == Start::Started,
+    });
     print(as_json, &json, &text)?;
     Ok(Exit::Done)
 }
 
-/// Checks the configuration, and only then writes it with a new key. Returns its path.
+/// On a machine that has a configuration: succeeds if that agrees with all that the command line
+/// says, and starts the daemon if the first run has not got that far.
+fn repeat(init: &Init, directory: &Path, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
+    let occupied = |difference: String| {
+        conflict(format_args!(
+            "{} already contains a cluster configuration, {difference}\nNothing has changed; see \
+             --force in `corosyncctl init --help`",
+            directory.display()
+        ))
+    };
+    let node = NewNode {
+        file: config::find(directory),
+        is_the_systems: init.directory.is_none(),
+    };
+    let config = config::load(&node.file)
+        .map_err(|problems| occupied(format!("which cannot be used:\n{problems}")))?;
+    let cluster = &config.cluster;
+    let name = &cluster.local.name;
+    let links = cluster.local.addresses.iter();
+    let addresses: Vec<IpAddr> = links.map(|(_, address)| address.ip()).collect();
+    let at = join(&addresses, " and ");
+    if cluster.name != init.name {
+        let text = format!("whose name is {:?}, not {:?}.", cluster.name, init.name);
+        return Err(occupied(text));
+    }
+    if let Some(wanted) = init.node_name.as_ref().filter(|wanted| *wanted != name) {
+        let text = format!("in which this node is {name:?}, not {wanted:?}.");
+        return Err(occupied(text));
+    }
+    if !are_those_of(&init.addresses, &addresses) {
+        let wanted = init.addresses.join(" and ");
+        let text = format!("in which this node is at {at}, not at {wanted}.");
+        return Err(occupied(text));
+    }
+
+    let running = || node_list::text(&daemon.cmap().ok()?, "totem.cluster_name").ok()?;
+    let start = node.resume(&cluster.name, running)?;
+    // In a larger cluster, quorum depends on the other machines.
+    if start != Start::Manual && cluster.nodes.len() == 1 {
+        await_quorum(daemon)?;
+    }
+    let (outcome, effect) = match start {
+        Start::Started => (Outcome::Applied, "Its daemon was started.".to_owned()),
+        Start::Running => (Outcome::Unchanged, "Nothing has changed.".to_owned()),
+        Start::Manual => (
+            Outcome::Unchanged,
+            format!("Nothing has changed.\n{}", node.how_to_start()),
+        ),
+    };
+    let text = format!(
+        "This machine is already node {} {name:?} of the cluster {:?}, at {at}. {effect}\n",
+        cluster.local.node, cluster.name
+    );
+    let json = json!({
+        "outcome": outcome,
+        "name": name,
+        "addresses": addresses,
+        "file": node.file,
+        "started": start == Start::Started,
+    });
+    print(as_json, &json, &text)?;
+    Ok(Exit::Done)
+}
+
+impl From<SetupError> for Failure {
+    fn from(error: SetupError) -> Self {
+        if error.is_conflict() {
+            conflict(error)
+        } else {
+            Self::new(error)
+        }
+    }
+}
+
+/// Checks the configuration, and only then writes it with a new key.
 fn write(
     directory: &Path,
     template: &Template,
     init: &Init,
     node: &str,
     addresses: &[String],
-) -> Result<PathBuf, Failure> {
+) -> Result<NewNode, Failure> {
     let file = directory.join(template.file_name);
     let mut text = ConfigText::new(template.text, &file).map_err(refused)?;
     text.set("totem.cluster_name", &init.name)
@@ -171,23 +248,12 @@ fn write(
             format!("nothing was written, because the configuration would be invalid:\n{problems}");
         return Err(refused(text));
     }
-    keyfile::create(&directory.join(keyfile::NAME), &key, &[]).map_err(unwritten)?;
-    replace::create(&file, text.as_str()).map_err(unwritten)?;
-    Ok(file)
-}
-
-/// Starts the daemon, in place of one of another cluster, and waits for its quorum.
-fn start(daemon: &Daemon, file: &Path) -> Result<(), Failure> {
-    let status = Command::new("systemctl")
-        .args(["restart", "corosync"])
-        .status();
-    if !status.is_ok_and(|status| status.success()) {
-        return Err(Failure::new(format_args!(
-            "{} was written, but `systemctl restart corosync` failed: see `journalctl -u corosync`",
-            file.display()
-        )));
-    }
-    await_quorum(daemon)
+    let node = NewNode {
+        file,
+        is_the_systems: init.directory.is_none(),
+    };
+    node.write(text.as_str(), Some(&key), &[])?;
+    Ok(node)
 }
 
 /// The address at which other machines probably reach this one.
@@ -285,7 +351,7 @@ mod tests {
             assert!(at("0.0.0.0").is_err());
             assert_eq!(fs::read_dir(path).unwrap().count(), 0);
 
-            let config = config::load(&at("127.0.0.1").unwrap()).unwrap();
+            let config = config::load(&at("127.0.0.1").unwrap().file).unwrap();
             assert_eq!(
                 (
                     config.cluster.name.as_str(),

@@ -3,19 +3,25 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
+    path::Path,
     time::Duration,
 };
 
 use clap::Subcommand;
-use config::{edit::ListedNode, invitation::InvitationLine};
+use config::{
+    edit::ListedNode,
+    invitation::{InvitationLine, Invitee},
+};
 use corosync_client::admin::{Command, Invitation, InvitationSecret, NodeState, Remedy};
 use serde::Serialize;
 use zeroize::Zeroizing;
 
 use super::{
-    Exit, admit,
+    Exit,
+    addresses::are_those_of,
+    admit,
     command::{self, Outcome, Report},
-    config::{File, Force, NodeEntry, refused, report},
+    config::{File, Force, NodeEntry, conflict, refused, report},
     findings::time_in_words,
     key, print,
     style::{Text, Tone, heading, plain},
@@ -32,6 +38,9 @@ pub(crate) enum Node {
     /// the same port number as the cluster's UDP port. The cluster does not change until then. If
     /// NAME is a configured node that is absent, the new machine replaces it. Repeat the command to
     /// renew an invitation.
+    ///
+    /// If NAME is a member already, nothing changes. The line that is printed then admits no
+    /// machine, and `corosync-rs join` succeeds with it only on that member.
     ///
     /// The invitation is a secret. Over SSH:
     /// `corosyncctl node add NAME | ssh root@NAME corosync-rs join`.
@@ -56,6 +65,8 @@ pub(crate) enum Node {
     ///
     /// The rotation needs all remaining nodes. If it is not possible, the node is removed anyway,
     /// and the command says what to do. Disconnect a machine that may be hostile first.
+    ///
+    /// If there is no such node, nothing changes, and the command succeeds.
     Remove {
         /// The name of the node, or its nodeid.
         name: String,
@@ -104,6 +115,7 @@ struct Listed<'a> {
 /// The output of `node add`.
 #[derive(Serialize)]
 struct Invited<'a> {
+    outcome: Outcome,
     invitation: &'a str,
     valid_seconds: u32,
     addresses: Vec<SocketAddr>,
@@ -204,27 +216,50 @@ fn add(
     if known.is_none() {
         config::edit::check_node_name(name).map_err(refused)?;
     }
-    if let Some(nodeid) = known.and_then(|entry| entry.nodeid)
-        && file.state.is_member(nodeid)
-    {
-        return Err(Failure::new(format_args!(
-            "{name} is already a member of the cluster"
-        )));
+    let config = file.config()?;
+    let nodeid = known.and_then(|entry| entry.nodeid);
+    let listed = config
+        .cluster
+        .nodes
+        .iter()
+        .find(|node| Some(node.node.get()) == nodeid);
+    let links = listed.iter().flat_map(|node| node.addresses.iter());
+    let present: Vec<IpAddr> = links.map(|(_, address)| address.ip()).collect();
+    let is_as_listed = listed.is_some() && are_those_of(addresses, &present);
+    let invitee = Invitee {
+        name: listed.map_or(name, |node| &node.name),
+        since: if is_as_listed {
+            0
+        } else {
+            config.version().saturating_add(1)
+        },
+    };
+    let mut secret = Zeroizing::new([0; 16]);
+    getrandom::fill(&mut *secret).map_err(Failure::new)?;
+    invitee.tag(&mut secret, &config);
+
+    if nodeid.is_some_and(|nodeid| file.state.is_member(nodeid)) {
+        if !is_as_listed {
+            return Err(conflict(format_args!(
+                "{name} is already a member of the cluster, but at {}, not at {}; see \"Change a \
+                 node's address\" in /usr/share/doc/corosync-rs/operations.md",
+                join(&present, " and "),
+                addresses.join(" and ")
+            )));
+        }
+        return confirm_member(name, secret, as_json);
     }
     if !addresses.is_empty()
         && let Some(exit) = dry_run(&file, known, name, addresses, as_json)?
     {
         return Ok(exit);
     }
-    let config = file.config()?;
     let own = config
         .cluster
         .local
         .addresses
         .iter()
         .map(|(link, address)| (link.get(), address));
-    let mut secret = Zeroizing::new([0; 16]);
-    getrandom::fill(&mut *secret).map_err(Failure::new)?;
     let line = InvitationLine {
         secret: secret.clone(),
         addresses: own.collect(),
@@ -256,12 +291,34 @@ fn add(
     print(
         as_json,
         &Invited {
+            outcome: Outcome::Applied,
             invitation: &text,
             valid_seconds: seconds,
             addresses,
         },
         &format!("{text}\n"),
     )?;
+    Ok(Exit::Done)
+}
+
+/// Prints a line in place of an invitation. With no line at all, `corosync-rs join` at the other end
+/// of a pipe could not tell this case from a failure, or its own cluster from another.
+fn confirm_member(name: &str, secret: Zeroizing<[u8; 16]>, as_json: bool) -> Result<Exit, Failure> {
+    let addresses = Vec::new();
+    let text = InvitationLine { secret, addresses }.to_text();
+    if !as_json {
+        say(&format!(
+            "{name} is already a member of the cluster: nothing has changed.\nThis line admits no \
+             machine. It only confirms the membership to `corosync-rs join` on {name}:"
+        ));
+    }
+    let json = Invited {
+        outcome: Outcome::Unchanged,
+        invitation: &text,
+        valid_seconds: 0,
+        addresses: Vec::new(),
+    };
+    print(as_json, &json, &format!("{text}\n"))?;
     Ok(Exit::Done)
 }
 
@@ -329,7 +386,9 @@ fn await_end_of_vote(daemon: &Daemon, removed: Option<u32>) {
 
 fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Exit, Failure> {
     let mut file = File::read(daemon)?;
-    let NodeEntry { index, nodeid } = file.find(name)?;
+    let Ok(NodeEntry { index, nodeid }) = file.find(name) else {
+        return confirm_absence(daemon, &file, name, as_json);
+    };
     let own = file.state.node;
     let member = nodeid.filter(|nodeid| file.state.is_member(*nodeid));
     if member.is_some() && file.state.view.members.len() == 1 {
@@ -396,6 +455,47 @@ fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Ex
         return Report::new(Outcome::Applied, lines.join("\n")).print(as_json);
     }
     report(daemon, as_json, &lines.join("\n"))
+}
+
+/// `node remove` for a node that the file does not list.
+fn confirm_absence(
+    daemon: &Daemon,
+    file: &File,
+    name: &str,
+    as_json: bool,
+) -> Result<Exit, Failure> {
+    let state = &file.state;
+    let listed: Vec<u32> = state
+        .nodes
+        .iter()
+        .filter_map(|(nodeid, node)| (!node.is_removed).then_some(*nodeid))
+        .collect();
+    if listed
+        .iter()
+        .any(|nodeid| state.name(*nodeid) == Some(name) || nodeid.to_string() == name)
+    {
+        return Err(conflict(format_args!(
+            "{} does not list {name}, but the daemon has not applied that file: see `corosyncctl \
+             doctor`",
+            file.path.display()
+        )));
+    }
+    // A removal rotates the key after it has changed the file, and may have been interrupted.
+    let changed = |path: &Path| path.metadata().and_then(|it| it.modified()).ok();
+    if state.host.config.key.is_some()
+        && let Ok(config) = file.config()
+        && changed(&config.key_file) < changed(&file.path)
+    {
+        say(&format!(
+            "If an earlier removal of {name} was interrupted, that machine still has the cluster \
+             key: {}.",
+            Remedy::RotateAfterRemoval
+        ));
+    }
+    // With the list, a misspelt name is seen at once.
+    let others = join(listed.iter().map(|nodeid| state.label(*nodeid)), ", ");
+    let found = format!("the cluster has no node {name:?}, only {others}");
+    command::tell_unchanged(daemon, &found, as_json)
 }
 
 /// A number of seconds in its largest unit, if it is a multiple of that.

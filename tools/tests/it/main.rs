@@ -5,6 +5,7 @@ mod cmapctl;
 mod corosyncctl;
 mod cpgtool;
 mod daemon;
+mod init;
 mod keygen;
 mod programs;
 mod quorumtool;

@@ -3,13 +3,13 @@
 use std::{
     fs::{self, File},
     io::{self, Write as _},
-    path::{Path, PathBuf},
+    path::Path,
 };
 
 use config::{
     Config,
     edit::{ConfigText, EditError, SCRATCH_FILE},
-    keyfile, replace,
+    new_node::{NewNode, SetupError},
 };
 use votes::{DiskId, StoredVotes};
 
@@ -18,10 +18,12 @@ use crate::{cli::CONFIG_DIR, join::wire::Welcome, state_dir::StateDir};
 
 /// The result of a join.
 pub(super) struct Installed {
-    pub(super) file: PathBuf,
+    pub(super) node: NewNode,
     pub(super) config: Config,
     /// The names of the local settings in the node's file.
     pub(super) left_out: Vec<String>,
+    /// This run has written the files, and no earlier one.
+    pub(super) is_new: bool,
 }
 
 /// Checks what the node has sent, and only then writes it. No path depends on it.
@@ -35,7 +37,7 @@ pub(super) fn install(directory: &Path, welcome: Welcome) -> Result<Installed, J
     } = welcome;
     let failed = |path: &Path| {
         let path = path.to_owned();
-        move |error| JoinError::File(path, error)
+        move |error| SetupError::File(path, error)
     };
     let unusable = |error: EditError| JoinError::Text(error.to_string());
     let file = directory.join(if is_conf {
@@ -45,7 +47,8 @@ pub(super) fn install(directory: &Path, welcome: Welcome) -> Result<Installed, J
     });
     let mut text = ConfigText::new(&text, &file).map_err(unusable)?;
     let left_out = text.keep_local(None).map_err(unusable)?;
-    if directory != Path::new(CONFIG_DIR) {
+    let is_the_systems = directory == Path::new(CONFIG_DIR);
+    if !is_the_systems {
         text.use_directory(key.is_some()).map_err(unusable)?;
     }
     let checked = text
@@ -58,10 +61,6 @@ pub(super) fn install(directory: &Path, welcome: Welcome) -> Result<Installed, J
         )));
     }
 
-    if let Some(key) = &key {
-        let path = directory.join(keyfile::NAME);
-        keyfile::create(&path, key, &pending_key).map_err(failed(&path))?;
-    }
     if config.executive.quorum.is_some() {
         // The machine may have been a node of this cluster before. Its old votes must not count.
         let state = StateDir::new(&config.system.state_dir, config.cluster.local.node);
@@ -72,11 +71,16 @@ pub(super) fn install(directory: &Path, welcome: Welcome) -> Result<Installed, J
             .and_then(|disk| state.store_votes(&record(disk)));
         stored.map_err(failed(&state.votes_file()))?;
     }
-    replace::create(&file, text.as_str()).map_err(failed(&file))?;
-    Ok(Installed {
+    let node = NewNode {
         file,
+        is_the_systems,
+    };
+    node.write(text.as_str(), key.as_ref(), &pending_key)?;
+    Ok(Installed {
+        node,
         config,
         left_out,
+        is_new: true,
     })
 }
 

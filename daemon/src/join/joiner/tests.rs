@@ -56,7 +56,7 @@ fn a_machine_gets_its_files_and_knows_which_node_it_is() {
         Some(b"pending".to_vec())
     );
     // Both addresses are on this machine, so the node id must select one.
-    let config = config::load(&installed.file).expect("a good configuration");
+    let config = config::load(&installed.node.file).expect("a good configuration");
     assert_eq!((config.cluster.local.node.get(), config.version()), (4, 0));
     assert_eq!(
         config
@@ -102,7 +102,7 @@ fn the_node_chooses_no_path_no_command_and_no_user() {
                 .any(|name| name == "totem.keyfile"),
             "{text}"
         );
-        let config = config::load(&installed.file).unwrap();
+        let config = config::load(&installed.node.file).unwrap();
         assert!(
             !config.text.contains(&there.to_string()) && !config.text.contains("4711"),
             "{}",
@@ -204,5 +204,5 @@ fn a_node_of_a_cluster_stays_one() {
     let occupied = join(|| Ok(line()), directory.path(), false)
         .map(drop)
         .expect_err("a node");
-    assert!(matches!(occupied, JoinError::Occupied(_)), "{occupied}");
+    assert!(matches!(occupied, JoinError::Occupied { .. }), "{occupied}");
 }

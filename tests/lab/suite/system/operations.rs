@@ -9,6 +9,7 @@ mod interrupted;
 pub(crate) mod nodes;
 mod releases;
 mod reload;
+mod second_run;
 pub(crate) mod upgrade;
 
 pub(crate) fn tests() -> Vec<Test> {
@@ -20,6 +21,7 @@ pub(crate) fn tests() -> Vec<Test> {
         nodes::tests(),
         releases::tests(),
         reload::tests(),
+        second_run::tests(),
         upgrade::tests(),
     ]
     .concat()

@@ -189,7 +189,8 @@ fn a_lost_arbiter_is_a_warning_and_can_be_replaced_and_removed() {
 
         first.kill();
         wait_list(&pair, 1, &["silent"]);
-        assert!(refusal(&pair, &["arbiter", "add", &address]).contains("--replace"));
+        let again = ctl(&pair.cluster, 1, &["arbiter", "add", &address, "--json"]);
+        assert!(again.contains(r#""outcome": "unchanged""#), "{again}");
         let second = Arbiter::start(&pair.cluster, PORT);
         second.add_to(&pair.cluster, &["--replace", &address]);
         wait_list(&pair, 2, &["votes"]);
@@ -227,7 +228,10 @@ pub(crate) fn an_arbiter_that_has_lost_its_key_is_replaced_at_the_same_address()
     run(arbiter.command("leave").arg("test"));
     pair.wait_votes(2);
     let address = arbiter.address();
-    let said = refusal(&pair, &["arbiter", "add", &address]);
+    wait_list(&pair, 1, &["silent"]);
+    let add = ["arbiter", "add", &address];
+    let output = pair.cluster.run_on(1, program("corosyncctl"), add);
+    let said = String::from_utf8_lossy(&output.stderr);
     follow(
         Flavour::Ours,
         &said,
@@ -344,7 +348,9 @@ fn an_arbiter_replaces_two_node_and_not_corosync_qdevice() {
     Arbiter::start(&pair.cluster, PORT).add_to(&pair.cluster, &[]);
     assert!(!ctl(&pair.cluster, 2, &["config", "show"]).contains("two_node"));
     pair.wait_votes(2);
-    assert!(refusal(&pair, &["arbiter", "remove", "192.0.2.1"]).contains("is not an arbiter"));
+    assert!(
+        ctl(&pair.cluster, 1, &["arbiter", "remove", "192.0.2.1"]).contains("has no arbiter at")
+    );
 
     let pair = Pair::start("[quorum.device]\nmodel = \"net\"\nvotes = 1\n");
     assert!(refusal(&pair, &["arbiter", "add", "192.0.2.1"]).contains("uses corosync-qdevice"));

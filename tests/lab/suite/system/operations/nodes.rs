@@ -417,7 +417,8 @@ fn a_node_moves_and_is_renamed_and_removed_while_the_others_go_on() {
         "{left}"
     );
     let (code, said) = ctl(&cluster, 1, &["node", "remove", "gamma"]);
-    assert_eq!(code, Some(1), "{said}");
+    assert_eq!(code, Some(0), "{said}");
+    assert!(said.contains("nothing has changed"), "{said}");
 }
 
 fn the_outage_of_a_dead_node_stays_in_the_history_after_its_removal() {
@@ -787,7 +788,7 @@ fn start(spec: &Spec) -> Cluster {
 }
 
 /// Three nodes that run, and a fourth machine on which only the package is installed.
-fn three_and_a_machine(spec: &Spec) -> Cluster {
+pub(super) fn three_and_a_machine(spec: &Spec) -> Cluster {
     let mut cluster = prepare(spec);
     for number in 1..=3 {
         cluster

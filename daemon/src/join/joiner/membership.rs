@@ -1,25 +1,20 @@
-//! Starts the daemon of a machine that has its files, and waits until it is a member.
+//! What a joining machine asks its own daemon.
 
 use std::{
     collections::BTreeSet,
-    fmt::Display,
-    path::Path,
-    process::Command,
     thread,
     time::{Duration, Instant},
 };
 
-use api::Remedy;
 use config::Config;
 use corosync_client::{
     cmap,
     quorum::{self, TrackFlags},
 };
 
-use super::tell;
-use crate::{cli::CONFIG_DIR, exit::Exit};
+use super::JoinError;
 
-/// How long the daemon may take to start, join the ring and get its vote.
+/// How long the daemon may take to join the ring and get its vote.
 const START_MAX: Duration = Duration::from_secs(30);
 
 /// How long to wait for one answer of the daemon.
@@ -28,75 +23,32 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// How often to ask the daemon.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Starts the daemon through the service manager, and waits until its node is a member of the
-/// cluster with its vote.
-pub(super) fn start(directory: &Path, file: &Path, config: &Config) -> Exit {
-    if directory != Path::new(CONFIG_DIR) {
-        // The service's daemon would read a different configuration.
-        tell(format_args!(
-            "To make it a member, start the daemon with `corosync -c {}`.",
-            file.display()
-        ));
-        return Exit::Done;
-    }
-    if let Err(error) = config::selection::select_this_daemon() {
-        tell(format_args!(
-            "corosync: the files were written, but {error}"
-        ));
-        return Exit::Failed;
-    }
-    if !Path::new("/run/systemd/system").exists() {
-        tell(
-            "To make it a member, start the daemon, for example with `service corosync start` or \
-             `corosync`.",
-        );
-        return Exit::Done;
-    }
-    let failed = |why: &dyn Display| {
-        tell(format_args!(
-            "corosync: `systemctl restart corosync` failed: {why}; see `journalctl -u corosync`"
-        ));
-        Exit::Failed
-    };
-    let mut starting = match Command::new("systemctl")
-        .args(["restart", "corosync"])
-        .spawn()
-    {
-        Ok(starting) => starting,
-        Err(error) => return failed(&error),
-    };
+/// The name of the daemon's cluster. `None` if no daemon answers.
+pub(super) fn running_cluster() -> Option<String> {
+    let map = cmap::Client::connect(None).ok()?;
+    Some(map.get("totem.cluster_name").ok()?.as_str()?.to_owned())
+}
+
+/// Waits until the node is a member of the cluster with its vote.
+pub(super) fn await_membership(config: &Config) -> Result<(), JoinError> {
     // The next ring may have to wait for a silent member, and for its lease.
     let limit = START_MAX + 2 * config.executive.links.peer_timeout;
     let until = Instant::now() + limit;
     let mut lack = Lack::Ring;
     while Instant::now() < until {
-        match starting.try_wait() {
-            // Until then, the daemon of another cluster may answer.
-            Ok(Some(status)) if status.success() => match Lack::ask(config) {
-                Ok(None) => {
-                    tell("It is a member now. `corosyncctl status` shows the cluster.");
-                    return Exit::Done;
-                }
-                Ok(Some(found)) => lack = found,
-                // The daemon is busy while its ring changes.
-                Err(_) => {}
-            },
-            Ok(Some(status)) => return failed(&status),
-            Ok(None) => {}
-            Err(error) => return failed(&error),
+        match Lack::ask(config) {
+            Ok(None) => return Ok(()),
+            Ok(Some(found)) => lack = found,
+            // The daemon is busy while its ring changes.
+            Err(_) => {}
         }
         thread::sleep(POLL_INTERVAL);
     }
-    tell(format_args!(
-        "corosync: after {} s, this machine {}.\nThe daemon keeps trying (see `corosyncctl \
-         status`); {}.",
-        limit.as_secs(),
-        lack.explain(config),
-        Remedy::UndoJoin {
-            node: config.cluster.local.node.get()
-        }
-    ));
-    Exit::Failed
+    Err(JoinError::NoMember {
+        seconds: limit.as_secs(),
+        lack: lack.explain(config),
+        node: config.cluster.local.node.get(),
+    })
 }
 
 /// What a machine whose daemon was started still lacks.
@@ -116,7 +68,7 @@ impl Lack {
         else {
             return Ok(Some(Self::Ring));
         };
-        if members.len() < 2 {
+        if members.len() < config.cluster.nodes.len().min(2) {
             return Ok(Some(Self::Ring));
         }
         if config.executive.quorum.is_none() {
