@@ -2,6 +2,7 @@
 
 use lab::sandbox::Test;
 
+mod ansible;
 mod calls;
 mod concurrent_reloads;
 mod crmsh;
@@ -25,6 +26,7 @@ mod tools;
 
 pub(crate) fn tests() -> Vec<Test> {
     [
+        ansible::tests(),
         calls::tests(),
         concurrent_reloads::tests(),
         crmsh::tests(),

@@ -69,7 +69,8 @@ fn a_node_is_added_and_removed_twice() {
     ctl(&cluster, "node remove node4").is("unchanged");
     assert_eq!(files(&cluster, 1), before);
     let again = ctl(&cluster, add).is("applied");
-    join(&cluster, 4, &own, &again, "").fails(1, "conflict", "--force");
+    cluster.node_mut(4).wait_end();
+    join(&cluster, 4, &own, &again, "").is("applied");
 
     // The file has lost a node that the daemon still has.
     let rename = |text: String| text.replace("name = \"node3\"", "name = \"other\"");
