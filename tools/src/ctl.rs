@@ -226,7 +226,7 @@ fn complain(as_json: bool, code: ErrorCode, message: &str) {
     }
     // The message may quote an argument or another node, and must not control the terminal.
     let message = message.replace(
-        |letter: char| letter.is_control() && letter != '\n' && letter != '\t',
+        |letter: char| api::is_unprintable(letter) && letter != '\n' && letter != '\t',
         " ",
     );
     say(&format!("corosyncctl: {message}"));

@@ -457,6 +457,7 @@ fn resolve(text: &str) -> Result<Vec<SocketAddr>, Failure> {
     if let Some(address) = arbiters::parse_address(text) {
         return Ok(vec![address]);
     }
+    config::address::check_with_port(text).map_err(refused)?;
     let found = if text.contains(':') {
         text.to_socket_addrs()
     } else {
