@@ -1,5 +1,5 @@
 //! `bench figures`: measures this daemon beside Debian's corosync, and writes all figures of
-//! `README.md` and `docs/reference/performance.md`.
+//! `README.md` and `docs/reference/measurements.md`.
 //!
 //! The pages are rewritten after each part. A part that fails or has not run yet appears as "not
 //! measured", so a page never mixes figures of different commits. The results are also saved in the
@@ -53,7 +53,7 @@ pub(crate) struct FigureOptions {
     quick: bool,
 }
 
-/// A section of `performance.md`, in the order of the page.
+/// A section of `measurements.md`, in the order of the page.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize, ValueEnum)]
 enum FigurePart {
     Matrix,

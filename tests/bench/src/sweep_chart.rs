@@ -1,4 +1,4 @@
-//! The chart of `docs/reference/short-faults.md`: what a fault costs, by its kind and length.
+//! The chart of `docs/reference/measurements.md`: what a fault costs, by its kind and length.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

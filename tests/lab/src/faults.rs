@@ -187,7 +187,7 @@ impl Round {
 
     /// Draws one everyday fault, of which the node would recover if it were not fenced.
     ///
-    /// `docs/reference/short-faults.md` publishes this distribution with its results. It does not
+    /// `docs/reference/measurements.md` publishes this distribution with its results. It does not
     /// depend on any timeout, so that it favours no daemon. A change makes those results void.
     #[must_use]
     pub fn draw_everyday(seed: u64, nodes: NodeNumber) -> Self {

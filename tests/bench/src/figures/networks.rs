@@ -53,7 +53,7 @@ pub(super) fn matrix(rounds: u8, seconds: f64) -> Section {
         .iter()
         .partition(|row| matches!(row.point.rate, Sending::PerSecond(_)));
     let markdown = format!(
-        "![{}](performance/latency.svg)\n\n{}\n![{}](performance/throughput.svg)\n\n{}",
+        "![{}](measurements/latency.svg)\n\n{}\n![{}](measurements/throughput.svg)\n\n{}",
         latency.title,
         latencies(&paced),
         throughput.title,

@@ -1,4 +1,4 @@
-//! Writes the generated parts of `README.md` and `performance.md`. Text outside the markers is not
+//! Writes the generated parts of `README.md` and `measurements.md`. Text outside the markers is not
 //! changed.
 
 use std::{
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// The results of one part of the benchmark.
 #[derive(Debug, Default, Deserialize, Serialize)]
 pub(super) struct Section {
-    /// The text for `performance.md`.
+    /// The text for `measurements.md`.
     pub(super) markdown: String,
     /// Rows of the README's table: what was measured, this daemon, corosync.
     pub(super) rows: Vec<[String; 3]>,
@@ -35,19 +35,19 @@ impl Pages {
     pub(super) fn open() -> Self {
         let pages = Self { root: ROOT.into() };
         pages.with(README, "");
-        pages.with(PERFORMANCE, "");
+        pages.with(MEASUREMENTS, "");
         pages
     }
 
     pub(super) fn write(&self, provenance: &str, sections: &Sections) {
         for (page, text) in [
             (README, comparison(provenance, sections)),
-            (PERFORMANCE, results(provenance, sections)),
+            (MEASUREMENTS, results(provenance, sections)),
         ] {
             fs::write(self.root.join(page.0), self.with(page, &text)).expect("write a page");
         }
         // Charts of earlier runs must not outlive their figures.
-        let charts = self.root.join(Path::new(PERFORMANCE.0).with_extension(""));
+        let charts = self.root.join(Path::new(MEASUREMENTS.0).with_extension(""));
         drop(fs::remove_dir_all(&charts));
         fs::create_dir_all(&charts).expect("create the directory of the charts");
         for (name, svg) in sections
@@ -106,7 +106,10 @@ fn replaced(page: &str, begin: &str, text: &str) -> Option<String> {
 
 /// Each page, and the marker before its figures.
 const README: (&str, &str) = ("README.md", "<!-- figures: comparison -->");
-const PERFORMANCE: (&str, &str) = ("docs/reference/performance.md", "<!-- figures: results -->");
+const MEASUREMENTS: (&str, &str) = (
+    "docs/reference/measurements.md",
+    "<!-- figures: results -->",
+);
 const END: &str = "<!-- /figures -->";
 
 #[cfg(test)]
@@ -146,7 +149,7 @@ mod tests {
             figures_in("in 7 ms, or (1.5 s); 3 nodes\n```\nping 2 ms\n```\n"),
             ["7 ms", "1.5 s"]
         );
-        for page in [README, PERFORMANCE] {
+        for page in [README, MEASUREMENTS] {
             let text = Pages::open().with(page, "");
             // Above this heading, the README quotes the Proxmox tests and the guarantees.
             let start = text.find("## Compared with corosync").unwrap_or(0);

@@ -1,5 +1,5 @@
 //! How often [everyday faults](lab::faults::Round::draw_everyday) get a node fenced: the table in
-//! `docs/reference/short-faults.md`.
+//! `docs/reference/measurements.md`.
 //!
 //! All clusters of one size get the same rounds, which `FROM` and `SEEDS` select.
 

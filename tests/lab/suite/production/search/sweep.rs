@@ -1,4 +1,4 @@
-//! Each kind of short fault at each length, for the chart in `docs/reference/short-faults.md`.
+//! Each kind of short fault at each length, for the chart in `docs/reference/measurements.md`.
 //!
 //! Each result is also appended to `system-logs/sweep.log` in the target directory.
 
@@ -111,7 +111,7 @@ fn faults(name: &str, node: NodeNumber, length: Duration) -> Round {
     }
 }
 
-/// What `short-faults.md` promises.
+/// What `measurements.md` promises.
 fn cost_max(setup: Setup, faults: &Round) -> FaultCost {
     let fault = faults.0[0];
     match fault.kind {
