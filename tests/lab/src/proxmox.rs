@@ -10,7 +10,7 @@
 //! A node is healthy unless the test has [marked it as faulty](Testbed::mark_faulty).
 //!
 //! Proxmox' programs come from the directory that `PROXMOX_DIR` names. Without it, the scripts in
-//! `proxmox/stand_in` take their place. See `docs/internals/testing.md`.
+//! `proxmox/stand_in` take their place. See `tests/lab/README.md`.
 
 pub mod search;
 mod setup;

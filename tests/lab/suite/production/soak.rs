@@ -1,6 +1,6 @@
 //! Random faults and administration for `SOAK_MINUTES`, once with each kind of fencing. `SEED`
 //! repeats the sequence of rounds, though not their timing. The method is in
-//! `docs/internals/testing.md`.
+//! `tests/lab/README.md`.
 
 mod clients;
 mod usage;
