@@ -1,8 +1,8 @@
-//! `bench figures`: measures this daemon beside Debian's corosync, and writes all figures of
-//! `README.md` and `docs/reference/measurements.md`.
+//! `bench figures`: measures this daemon beside Debian's corosync, and writes the benchmarks of
+//! `docs/reference/measurements.md`.
 //!
-//! The pages are rewritten after each part. A part that fails or has not run yet appears as "not
-//! measured", so a page never mixes figures of different commits. The results are also saved in the
+//! The page is rewritten after each part. A part that fails or has not run yet appears as "not
+//! measured", so the page never mixes figures of different commits. The results are also saved in the
 //! target directory, so that `--only` can repeat a part.
 
 mod chart;
@@ -33,7 +33,7 @@ use crate::matrix;
 
 #[derive(Args, Debug)]
 pub(crate) struct FigureOptions {
-    /// How the daemon was built. The pages show this text.
+    /// How the daemon was built. The page shows this text.
     #[arg(long, value_name = "TEXT")]
     build: String,
     /// Repeat only these parts, and keep the other results of the last run.
@@ -68,7 +68,7 @@ struct SavedFigures {
     sections: BTreeMap<FigurePart, Section>,
 }
 
-/// Returns whether the pages have all figures.
+/// Returns whether the page has all figures.
 pub(crate) fn run(options: &FigureOptions) -> bool {
     let pages = Pages::open();
     let build = if options.quick {

@@ -29,8 +29,7 @@ use lab::sandbox::{self, Place};
 #[derive(Debug, Parser)]
 #[command(name = "bench")]
 enum Benchmark {
-    /// Regenerate all figures and charts of README.md and measurements.md. Run it through
-    /// tests/bench/figures.
+    /// Regenerate the benchmarks of measurements.md. Run it through tests/bench/figures.
     Figures(figures::FigureOptions),
     /// Measure latency and throughput on networks with delay, loss and slow ports, beside Debian's
     /// corosync.

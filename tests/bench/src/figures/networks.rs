@@ -34,21 +34,6 @@ pub(super) fn matrix(rounds: u8, seconds: f64) -> Section {
             .into(),
         format: time,
     };
-    // The README shows the smallest messages, and the network between near data centres.
-    let (size, rates) = throughput.pairs[0];
-    let (rtt, times) = latency.pairs[1];
-    let summary = vec![
-        [
-            format!("Throughput, {size} messages, one sender"),
-            rate(rates[0]),
-            rate(rates[1]),
-        ],
-        [
-            format!("Latency from node to node, round trip {rtt}"),
-            time(times[0]),
-            time(times[1]),
-        ],
-    ];
     let (paced, full): (Vec<Row>, Vec<Row>) = rows
         .iter()
         .partition(|row| matches!(row.point.rate, Sending::PerSecond(_)));
@@ -63,11 +48,7 @@ pub(super) fn matrix(rounds: u8, seconds: f64) -> Section {
     let charts = charts
         .map(|(name, chart)| (name.to_owned(), chart.svg()))
         .into();
-    Section {
-        markdown,
-        rows: summary,
-        charts,
-    }
+    Section { markdown, charts }
 }
 
 fn latencies(rows: &[Row]) -> String {

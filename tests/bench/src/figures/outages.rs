@@ -92,7 +92,7 @@ pub(super) fn membership(trials: usize) -> Section {
     );
     tuned.spec.token_ms = Some(our_token);
     let contenders = [fast, compatible, theirs, tuned];
-    let (table, [killed, dead]) = compare(&contenders, |contender, outage| {
+    let table = compare(&contenders, |contender, outage| {
         let prepare = || {
             let cluster = contender.start();
             let clients = cluster.clients(&ClientOptions::default());
@@ -132,33 +132,8 @@ pub(super) fn membership(trials: usize) -> Section {
         "The default timeouts differ: `token` {our_token} ms and `consensus` {our_consensus} ms with fast detection,\n\
          {their_token} ms and {their_consensus} ms in a `corosync.conf`."
     );
-    // Each row of the README compares two contenders that have the same timeouts.
-    let row = |after: &str, ours: &str, theirs: &str| {
-        [
-            format!("New membership after {after}"),
-            ours.to_owned(),
-            theirs.to_owned(),
-        ]
-    };
     Section {
         markdown: format!("{table}\n{defaults}\n"),
-        rows: vec![
-            row(
-                "`kill -9`, the same `corosync.conf`",
-                &killed[1],
-                &killed[2],
-            ),
-            row(
-                "a dead machine, the same `corosync.conf`",
-                &dead[1],
-                &dead[2],
-            ),
-            row(
-                "a dead machine, the timeouts of fast detection",
-                &dead[0],
-                &dead[3],
-            ),
-        ],
         ..Section::default()
     }
 }
@@ -171,17 +146,15 @@ fn with_the_same_file() -> [Contender; 2] {
     ]
 }
 
-/// Measures each outage with each contender. Returns the table of all results, and the medians by
-/// outage and contender.
+/// Measures each outage with each contender. Returns the table of all results.
 fn compare(
     contenders: &[Contender],
     measure: impl Fn(&Contender, Outage) -> Vec<Duration>,
-) -> (String, [Vec<String>; 2]) {
+) -> String {
     let mut table =
         "| after | daemon | trials | median | min | max |\n|---|---|---:|---:|---:|---:|\n"
             .to_owned();
-    let medians = OUTAGES.map(|(outage, label)| {
-        let mut medians = Vec::new();
+    for (outage, label) in OUTAGES {
         for contender in contenders {
             let name = contender.name;
             let Summary {
@@ -193,11 +166,9 @@ fn compare(
             } = Summary::new(&measure(contender, outage));
             let [median, min, max] = [median_ms, min_ms, max_ms].map(|ms| time(ms * 1e3));
             table += &format!("| {label} | {name} | {count} | {median} | {min} | {max} |\n");
-            medians.push(median);
         }
-        medians
-    });
-    (table, medians)
+    }
+    table
 }
 
 /// Runs the trials in batches. The clusters of a batch are prepared together. Then their trials

@@ -1,5 +1,4 @@
-//! Writes the generated parts of `README.md` and `measurements.md`. Text outside the markers is not
-//! changed.
+//! Writes the generated part of `measurements.md`. Text outside the markers is not changed.
 
 use std::{
     fs,
@@ -13,8 +12,6 @@ use serde::{Deserialize, Serialize};
 pub(super) struct Section {
     /// The text for `measurements.md`.
     pub(super) markdown: String,
-    /// Rows of the README's table: what was measured, this daemon, corosync.
-    pub(super) rows: Vec<[String; 3]>,
     /// File names and SVG texts.
     pub(super) charts: Vec<(String, String)>,
 }
@@ -31,21 +28,16 @@ pub(super) const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
 impl Pages {
     /// # Panics
-    /// If a page lacks its markers. That is better found before anything is measured.
+    /// If the page lacks its markers. That is better found before anything is measured.
     pub(super) fn open() -> Self {
         let pages = Self { root: ROOT.into() };
-        pages.with(README, "");
         pages.with(MEASUREMENTS, "");
         pages
     }
 
     pub(super) fn write(&self, provenance: &str, sections: &Sections) {
-        for (page, text) in [
-            (README, comparison(provenance, sections)),
-            (MEASUREMENTS, results(provenance, sections)),
-        ] {
-            fs::write(self.root.join(page.0), self.with(page, &text)).expect("write a page");
-        }
+        let page = self.with(MEASUREMENTS, &results(provenance, sections));
+        fs::write(self.root.join(MEASUREMENTS.0), page).expect("write the page");
         // Charts of earlier runs must not outlive their figures.
         let charts = self.root.join(Path::new(MEASUREMENTS.0).with_extension(""));
         drop(fs::remove_dir_all(&charts));
@@ -68,24 +60,6 @@ impl Pages {
     }
 }
 
-/// The README's table.
-fn comparison(provenance: &str, sections: &Sections) -> String {
-    let mut table = "| | this daemon | corosync |\n|---|---:|---:|\n".to_owned();
-    for (heading, section) in sections {
-        let Some(section) = section else {
-            table += &format!("| {heading} | not measured | not measured |\n");
-            continue;
-        };
-        table.extend(
-            section
-                .rows
-                .iter()
-                .map(|row| format!("| {} |\n", row.join(" | "))),
-        );
-    }
-    format!("{table}\n{provenance}\n")
-}
-
 fn results(provenance: &str, sections: &Sections) -> String {
     let mut text = format!("{provenance}\n");
     for (heading, section) in sections {
@@ -104,8 +78,7 @@ fn replaced(page: &str, begin: &str, text: &str) -> Option<String> {
     Some(format!("{}\n\n{text}\n{}", &page[..start], &page[end..]))
 }
 
-/// Each page, and the marker before its figures.
-const README: (&str, &str) = ("README.md", "<!-- figures: comparison -->");
+/// The page, and the marker before its figures.
 const MEASUREMENTS: (&str, &str) = (
     "docs/reference/measurements.md",
     "<!-- figures: results -->",
@@ -126,17 +99,11 @@ mod tests {
 
     #[test]
     fn a_failed_part_is_shown_as_missing_and_the_others_stay() {
-        let rows = vec![["Memory", "7 MiB", "79 MiB"].map(String::from)];
         let section = Section {
             markdown: "A table.\n".into(),
-            rows,
             ..Section::default()
         };
         let sections = [("Latency", None), ("Resources", Some(&section))];
-        let table = comparison("Here.", &sections);
-        assert!(table.ends_with(
-            "| Latency | not measured | not measured |\n| Memory | 7 MiB | 79 MiB |\n\nHere.\n"
-        ));
         assert_eq!(
             results("Here.", &sections),
             "Here.\n\n### Latency\n\nNot measured.\n\n### Resources\n\nA table.\n"
@@ -144,22 +111,19 @@ mod tests {
     }
 
     #[test]
-    fn the_pages_have_no_hand_written_figures() {
+    fn the_benchmarks_have_only_generated_figures() {
         assert_eq!(
             figures_in("in 7 ms, or (1.5 s); 3 nodes\n```\nping 2 ms\n```\n"),
             ["7 ms", "1.5 s"]
         );
-        for page in [README, MEASUREMENTS] {
-            let text = Pages::open().with(page, "");
-            // Above this heading, the README quotes the Proxmox tests and the guarantees.
-            let start = text.find("## Compared with corosync").unwrap_or(0);
-            let figures = figures_in(&text[start..]);
-            assert!(
-                figures.is_empty(),
-                "{}: only tests/bench/figures may write figures: {figures:?}",
-                page.0
-            );
-        }
+        let text = Pages::open().with(MEASUREMENTS, "");
+        // The sections above this heading have the results of the lab's tests.
+        let start = text.find("\n## Benchmarks\n").expect("the heading");
+        let figures = figures_in(&text[start..]);
+        assert!(
+            figures.is_empty(),
+            "only tests/bench/figures may write these figures: {figures:?}"
+        );
     }
 
     /// Numbers with the unit of a measurement, outside of code blocks.

@@ -30,7 +30,7 @@ pub(super) fn resources(rounds: usize, duration: Duration) -> Section {
         )
     });
     let mut rows = vec![
-        memory.clone(),
+        memory,
         row("CPU usage of all daemons, idle", &|index| {
             format!(
                 "{} %",
@@ -62,7 +62,6 @@ pub(super) fn resources(rounds: usize, duration: Duration) -> Section {
     );
     Section {
         markdown,
-        rows: vec![memory],
         ..Section::default()
     }
 }
