@@ -2,7 +2,7 @@
 //!
 //! A repetition helps against a lost packet, and harms if the answer is only late. In a small
 //! cluster it costs so little that it can be quick. In a large one it is thousands of packets, which
-//! make the answers later still. `docs/decisions/0026-large-clusters.md` has the measurements.
+//! make the answers later still. `docs/decisions/0026-large-clusters.md` has the rules.
 
 use std::time::Duration;
 

@@ -89,7 +89,6 @@ fn restart_daemon_beside_hung_node(bed: &mut Testbed) {
     await_lock_renewal(bed);
 }
 
-/// The first three cases of docs/decisions/0028-proxmox.md.
 fn stalls_of_pmxcfs_lose_no_write() {
     let mut bed = Testbed::start(Setup::new(3));
     freeze(&mut bed, 3);
@@ -170,7 +169,6 @@ fn no_command_hangs_or_does_harm_while_a_pmxcfs_is_sick() {
     bed.recover();
 }
 
-/// The fourth case of docs/decisions/0028-proxmox.md.
 /// Nodes 1 and 2 each have quorum with node 3, one after the other, and do not meet in between.
 fn the_vote_of_a_frozen_node_lets_no_other_one_write_alone() {
     let mut bed = Testbed::start(Setup::new(3));
