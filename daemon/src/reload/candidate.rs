@@ -255,6 +255,12 @@ fn unavailable(running: &Config, new: &Config) -> impl Iterator<Item = String> {
                 io::ErrorKind::AddrInUse => {
                     "it is in use by another process (see `ss -ulnp`)".to_owned()
                 }
+                // Nothing depends on a new link yet. It comes up when the address does.
+                io::ErrorKind::AddrNotAvailable
+                    if running.cluster.local.bound.on(link).is_none() =>
+                {
+                    return None;
+                }
                 io::ErrorKind::AddrNotAvailable => "no interface of this node has it".to_owned(),
                 _ => error.to_string(),
             };

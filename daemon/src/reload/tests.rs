@@ -213,12 +213,13 @@ fn a_key_that_needs_a_restart_holds_up_no_reload() {
 }
 
 #[test]
-fn an_address_that_this_machine_lacks_is_refused_before_the_others_use_it() {
+fn an_address_that_this_machine_lacks_is_refused_only_on_a_link_in_use() {
     let mut node = Node::new();
-    node.edit(&format!(
-        "{TEXT}ring1_addr = \"127.77.3.1\"\nring2_addr = \"192.0.2.77\"\n"
-    ));
-    let wanted = "this node would have the address 192.0.2.77:5407 on link 2, but no interface of \
+    node.edit(&format!("{TEXT}ring2_addr = \"192.0.2.77\"\n"));
+    node.check().unwrap();
+    assert!(node.apply().is_some());
+    node.edit(&format!("{TEXT}ring2_addr = \"192.0.2.78\"\n"));
+    let wanted = "this node would have the address 192.0.2.78:5407 on link 2, but no interface of \
                   this node has it";
     assert_refused(node.check(), wanted);
     assert_eq!(node.check().unwrap_err().lines().count(), 1);
