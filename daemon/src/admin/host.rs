@@ -190,7 +190,7 @@ fn check_files(running: &Config) -> Files {
         Ok(candidate) => Files {
             digest: Some(crate::executive_settings::of(&candidate.config).common_digest()),
             written: shared_keys(&candidate.config),
-            changes: limited(candidate.delta.settings()),
+            changes: limited(nodes_first(candidate.delta.settings())),
             ignored: limited(ignored_settings(&candidate.config)),
             version: candidate.config.version(),
             restart_changes: limited(candidate.delta.at_restart()),
@@ -242,10 +242,47 @@ fn shared_keys(config: &Config) -> BTreeMap<String, String> {
 /// More than these sections have, unless the file has unknown keys.
 const KEYS_MAX: usize = 64;
 
+/// Timeouts follow from the number of nodes, and would push the edit itself out of a short list.
+fn nodes_first(mut changes: Vec<String>) -> Vec<String> {
+    changes.sort_by_key(|change| !change.starts_with("nodelist."));
+    changes
+}
+
 fn limited(mut lines: Vec<String>) -> Vec<String> {
-    lines.truncate(LINES_MAX);
+    if lines.len() > LINES_MAX {
+        let rest = lines.split_off(LINES_MAX);
+        lines.push(format!("and {} more", rest.len()));
+    }
     lines
         .iter_mut()
         .for_each(|line| line.truncate(cut(line, LINE_BYTES_MAX).len()));
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_list_of_changes_begins_with_the_nodes_and_counts_the_rest() {
+        let keys = [
+            "totem.a",
+            "totem.b",
+            "totem.c",
+            "totem.d",
+            "quorum.e",
+            "nodelist.node",
+        ];
+        let shown = limited(nodes_first(keys.map(str::to_owned).to_vec()));
+        assert_eq!(
+            shown,
+            [
+                "nodelist.node",
+                "totem.a",
+                "totem.b",
+                "totem.c",
+                "and 2 more"
+            ]
+        );
+    }
 }

@@ -172,9 +172,13 @@ fn next_start(
         problem.propose((is_alone && !timeline.facts.has_sbd).then_some(Remedy::RestartLoneDaemon));
     } else if !lacks_address && let Some(error) = files.errors.first() {
         let text = format!("its configuration file cannot be used: {error}");
+        // All nodes may have this file, if the error is about the machine or they share it.
+        let advice = how_to_edit(timeline);
         found
             .add(Critical, Cause::BadFile, node, text)
-            .check_there(how_to_repair(timeline));
+            .check_there(format!(
+                "correct what the error names, on the machine or in the file; {advice}"
+            ));
     } else if let Some(file) = &files.next_file {
         let text = format!(
             "{file} takes effect at the next restart; configuration changes are refused until then"
@@ -202,7 +206,11 @@ fn edits(
     let (Some(mut change), None) = (files.changes.first().cloned(), &files.next_file) else {
         return;
     };
-    if let Some(key) = difference("", &files.written, &files.loaded) {
+    // A change of the nodes comes first, and explains those of the timeouts.
+    let has_same_nodes = files
+        .digest
+        .is_none_or(|[nodes, ..]| nodes == state.host.config.digest[0]);
+    if has_same_nodes && let Some(key) = difference("", &files.written, &files.loaded) {
         change = pending_value(files, key);
     }
     let problem = if files_differ(all) && files.digest != Some(state.host.config.digest) {
@@ -226,7 +234,7 @@ fn edits(
         let text = format!("a reload would change the running configuration: {change}");
         found.add(Warning, Cause::NotApplied, [state.node], text)
     };
-    problem.evidence = vec![format!("all changes: {}", files.changes.join("; "))];
+    problem.evidence = vec![format!("changes: {}", files.changes.join("; "))];
     advise(timeline, problem, remedy);
 }
 

@@ -240,6 +240,31 @@ fn a_setting_that_is_equal_in_all_files_is_not_blamed() {
 }
 
 #[test]
+fn a_node_that_is_not_applied_is_named_before_a_setting() {
+    let mut cluster = Cluster::new(2);
+    for node in [1, 2] {
+        let files = files(cluster.on(node));
+        files.digest = Some([7, 7, 0]);
+        files.changes = vec!["node 3 comes".to_owned(), "and 2 more".to_owned()];
+        files.written.insert("totem.token".into(), "4000".into());
+    }
+    let problem = cluster.diagnose().findings.remove(0).problem;
+    assert!(problem.text.ends_with(": node 3 comes"), "{}", problem.text);
+    assert_eq!(problem.evidence, ["changes: node 3 comes; and 2 more"]);
+}
+
+#[test]
+fn an_error_of_one_machine_is_no_reason_to_compare_files() {
+    let mut cluster = Cluster::new(3);
+    files(cluster.on(3)).errors = vec!["no interface of this node has it".to_owned()];
+    let advice = cluster.diagnose().findings.remove(0).problem.advice.text;
+    assert!(
+        advice.contains("on the machine") && !advice.contains("compare"),
+        "{advice}"
+    );
+}
+
+#[test]
 fn an_error_in_the_file_of_proxmox_names_the_original() {
     let mut cluster = Cluster::new(3);
     files(cluster.on(1)).errors = vec!["a typo".to_owned()];
