@@ -29,6 +29,13 @@ pub(super) enum ChangeMessage {
         number: u64,
         /// What the nodes are to use instead of their key files or configuration files.
         proposal: Option<Proposal>,
+        /// Whether a client is told of success even if the files differ, so that the members
+        /// [retry](super::retry). Not sent otherwise.
+        #[serde(
+            deserialize_with = "codec::if_present",
+            skip_serializing_if = "Option::is_none"
+        )]
+        may_defer: Option<bool>,
     },
     /// Result of the sender's own check.
     CheckResult {
@@ -79,7 +86,8 @@ pub(super) struct RoundId {
 pub(super) enum CheckResult {
     /// The configuration can be applied, if these settings are the same on all nodes.
     Good(Arc<CommonSettings>),
-    /// The configuration cannot be applied. The lines give the reasons.
+    /// The configuration cannot be applied. The lines give the reasons. There are none if the
+    /// sender of a retry withdraws it.
     Bad(#[serde(with = "CutLines")] Vec<String>),
     /// The ring has no quorum, or cannot change its votes as proposed. The text gives the reason
     /// and the remedy.
@@ -162,6 +170,7 @@ mod tests {
         ChangeMessage::Reload {
             number: 9,
             proposal,
+            may_defer: None,
         }
     }
 
@@ -261,6 +270,18 @@ mod tests {
             bytes.extend(b"more");
             assert_eq!(ChangeMessage::decode(&bytes), Some(message));
         }
+    }
+
+    #[test]
+    fn a_reload_that_may_be_deferred_says_so_at_its_end() {
+        let message = ChangeMessage::Reload {
+            number: 9,
+            proposal: None,
+            may_defer: Some(true),
+        };
+        let bytes = b"\x09\x00\x09\x00\x01\x01";
+        assert_eq!(message.send().head[..], bytes[..]);
+        assert_eq!(ChangeMessage::decode(bytes), Some(message));
     }
 
     #[test]

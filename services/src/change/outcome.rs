@@ -33,6 +33,11 @@ impl ChangeOutcome {
         matches!(self, Self::Applied(_) | Self::Postponed(_))
     }
 
+    /// Whether something else than a difference between the files prevents the change.
+    pub(super) fn is_refusal(&self) -> bool {
+        matches!(self, Self::Refused(_) | Self::NoQuorum { .. })
+    }
+
     /// What this client is told. Configuration management edits and reloads one node after the
     /// other through libcfg. After an error, it would never get to the last node.
     pub(super) fn result_for(&self, client: Requester) -> Result<(), Error> {

@@ -86,8 +86,7 @@ pub(super) fn files_differ(
     let nodes = Vec::from_iter(nodes.iter().map(ToString::to_string)).join(", ");
     warn!(
         nodes,
-        "reload: other nodes have a different file, so no node has applied it; reload again when \
-         all have the same one"
+        "reload: other nodes have a different file, so no node has applied it yet"
     );
     forget_reasons(map);
     map.set(DIFFERS_ON, text(&nodes));

@@ -235,8 +235,8 @@ fn reload(daemon: &Daemon) -> Result<u8, Failure> {
     })?;
     if let Some(nodes) = state(daemon, "config.reload_differs_on") {
         crate::say(&format!(
-            "Not applied yet. Nodes that lack this node's file: {nodes}. Reload again when all \
-             nodes have the right one."
+            "Not applied yet. Nodes that lack this node's file: {nodes}. It takes effect when \
+             all members have it."
         ));
     } else if let Some(waiting) = votes_wait_for(daemon) {
         crate::say(&format!(
