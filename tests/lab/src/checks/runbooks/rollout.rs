@@ -11,13 +11,14 @@ use fastrand::Rng;
 
 use super::{
     file::{Feature, File, Hosts, hosts, letter, letters},
-    script::{Action, Script, Step, Tool},
+    script::{Action, Script, Step},
     site::Site,
     wait::Wait,
 };
 use crate::NodeNumber;
 
-/// A file, an edit of it, a dead host or none, and an order. It depends only on the seed.
+/// A file, an edit of it, a dead host or none, an order, late addresses, and a last fault that shows
+/// whether the edit is in effect. It depends only on the seed.
 #[must_use]
 pub fn random_rollout(seed: u64) -> Script {
     let mut rng = Rng::with_seed(seed);
@@ -30,35 +31,67 @@ pub fn random_rollout(seed: u64) -> Script {
         }
         make_valid(&mut rng, &mut new);
     }
-    let mut rounds = vec![format!("setup {old}, start {}", letters(&old.hosts()))];
-    rounds.extend(dead.map(|host| format!("power-off {}", letter(host))));
-
     let mut order = Vec::from_iter(&old.hosts() | &new.hosts());
     order.retain(|&host| Some(host) != dead);
     rng.shuffle(&mut order);
-    let reloads_percent = rng.choice([0, 0, 0, 50, 100]).expect("five values");
+    let reloads_percent = rng.choice([0, 50, 50, 50, 100]).expect("five values");
+    if rng.u8(..3) == 0 {
+        new.links.insert(1);
+    }
+    let staying = Vec::from_iter(order.iter().copied().filter(|it| new.ids.contains_key(it)));
+    let adds_link = !old.links.contains(&1) && new.links.len() == 2;
+    let lacking = rng
+        .choice(&staying)
+        .filter(|_| adds_link && rng.u8(..4) > 0);
+    let lacking = lacking.map(|&host| letter(host));
+
+    let mut rounds = vec![format!("setup {old}, start {}", letters(&old.hosts()))];
+    rounds.extend(dead.map(|host| format!("power-off {}", letter(host))));
+    if let Some(at) = lacking {
+        rounds[0] += &format!(", no-address {at} 1");
+    }
+    // A reload that would cut a peer off is refused, and the administrator restarts instead.
+    let is_kept = |link: &u8| *link > 0 || new.moved.is_empty();
+    let keeps_link =
+        !new.has(Feature::OtherPort) && old.links.intersection(&new.links).any(is_kept);
+    // After a reload that adds `wait_for_all`, corosync does not wait, so it is no reference.
+    let adds_wait = new.has(Feature::WaitForAll) && !old.has(Feature::WaitForAll);
     for host in order {
         let at = letter(host);
-        let turn = if !new.ids.contains_key(&host) {
-            format!("stop {at}")
-        } else if !old.ids.contains_key(&host) {
-            format!("copy {at} {new}, start {at}")
-        } else if rng.u8(..100) < reloads_percent {
-            format!("copy {at} {new}, reload {at}")
+        if !new.ids.contains_key(&host) {
+            rounds.push(format!("turn, stop {at}"));
+            continue;
+        }
+        let mut turn = format!("turn, copy {at} {new}");
+        if old.ids.contains_key(&host) {
+            if rng.u8(..100) < reloads_percent {
+                turn += &format!(", reload {at}");
+                if keeps_link && !adds_wait {
+                    rounds.push(turn);
+                    continue;
+                }
+            }
+            turn += &format!(", stop {at}");
+        }
+        if rng.u8(..6) == 0 {
+            rounds.push(format!("{turn}, no-address {at} 0, start {at}"));
+            rounds.push(format!("turn, address {at} 0"));
         } else {
-            format!("copy {at} {new}, stop {at}, start {at}")
-        };
-        rounds.push(format!("turn, {turn}"));
+            rounds.push(format!("{turn}, start {at}"));
+        }
     }
-    // As the guide says: end a rollout with one reload.
-    let mut rollout = Rollout::default();
-    let mut site = Site::default();
-    for step in Script::parse(&rounds.join("; ")).steps() {
-        site.apply(step);
-        rollout.apply(step, &site);
+    let late = lacking.filter(|_| rng.bool());
+    rounds.extend(late.map(|at| format!("turn, address {at} 1")));
+
+    // corosync-qnetd is on link 0, and a `two_node` pair without a link is outside the promise.
+    let has_two_node = old.has(Feature::TwoNode) || new.has(Feature::TwoNode);
+    let may_split = has_two_node && late != lacking;
+    if new.links.len() == 2 && !new.has_device() && !may_split {
+        rounds.push("turn, link-down 0".to_owned());
+    } else if staying.len() > 1 {
+        let host = rng.choice(staying).expect("several hosts");
+        rounds.push(format!("turn, power-off {}", letter(host)));
     }
-    let waiting = rollout.not_applied.first();
-    rounds.extend(waiting.map(|&host| format!("turn, reload {}", letter(host))));
     Script::parse(&rounds.join("; "))
 }
 
@@ -152,13 +185,13 @@ fn make_valid(rng: &mut Rng, file: &mut File) {
 /// What the rules need to know of a rollout. It follows the steps, and asks no daemon why it waits.
 #[derive(Debug, Default)]
 pub(super) struct Rollout {
-    /// The file with which all hosts have met.
+    /// The file whose voters are certainly stored.
     old: Option<File>,
     new: Option<File>,
     /// The hosts that have the new file on their disks.
     edited: Hosts,
-    /// Those of them that still run with the old file, because no reload had to be applied.
-    not_applied: Hosts,
+    /// Those of them whose daemons have not started since.
+    not_restarted: Hosts,
     /// Whether the edited hosts have had the majority that may store the new voters.
     may_be_stored: bool,
     /// The hosts that have not had quorum since their daemons started.
@@ -168,14 +201,14 @@ pub(super) struct Rollout {
 }
 
 impl Rollout {
-    /// Follows a step that `site` has applied.
-    pub(super) fn apply(&mut self, step: &Step, site: &Site) {
+    /// Follows a step.
+    pub(super) fn apply(&mut self, step: &Step) {
         match step {
             Step::Setup(file) => self.old = Some(file.clone()),
             Step::File(file, hosts) => {
                 self.new = Some(file.clone());
                 self.edited.extend(hosts);
-                self.not_applied.extend(hosts);
+                self.not_restarted.extend(hosts);
                 self.may_be_stored |= self.old.as_ref().is_some_and(|old| {
                     // Hosts that are being removed need no new file.
                     let agreeing = &self.edited | &(&old.hosts() - &file.hosts());
@@ -184,28 +217,36 @@ impl Rollout {
             }
             Step::Each(Action::Start, hosts) => {
                 self.just_started.extend(hosts);
-                self.not_applied = &self.not_applied - hosts;
+                self.not_restarted = &self.not_restarted - hosts;
             }
-            Step::Run(_, Tool::Reload) if self.must_apply(site) => self.not_applied.clear(),
-            Step::Each(Action::Stop, hosts) => self.staying = &self.staying - hosts,
+            Step::Each(Action::Stop | Action::PowerOff, hosts) => {
+                self.staying = &self.staying - hosts
+            }
             _ => {}
         }
     }
 
-    /// Whether all hosts that stay have the new file, and it keeps a link between each two of them.
-    fn must_apply(&self, site: &Site) -> bool {
+    /// Ends a turn. The old voters are no excuse any more once a majority of both files has had
+    /// quorum with the new one, whether it was reloaded or restarted.
+    pub(super) fn settle(&mut self, site: &Site) {
         let (Some(old), Some(new)) = (&self.old, &self.new) else {
-            return false;
+            return;
         };
-        let is_kept = |link: &u8| *link > 0 || new.moved.is_disjoint(&site.running);
-        (&site.running & &new.hosts()).is_subset(&self.edited)
-            && !new.has(Feature::OtherPort)
-            && old.links.intersection(&new.links).any(is_kept)
+        let members = &site.running;
+        if *members == self.staying
+            && members.is_subset(&self.edited)
+            && (&new.hosts() - members).is_subset(&old.hosts())
+            && old.is_majority(members)
+            && new.is_majority(members)
+        {
+            self.old = self.new.take();
+        }
     }
 
-    /// Whether a member has the new file on its disk, and runs with the old one.
-    pub(super) fn awaits_reload(&self, members: &Hosts) -> bool {
-        !self.not_applied.is_disjoint(members)
+    /// Whether a member has reloaded the new file, and another one has yet to get it.
+    pub(super) fn awaits_file(&self, members: &Hosts) -> bool {
+        let is_lacking = |new: &File| !(members & &new.hosts()).is_subset(&self.edited);
+        !self.not_restarted.is_disjoint(members) && self.new.as_ref().is_some_and(is_lacking)
     }
 
     /// Notes that these hosts have quorum with our daemon.
@@ -238,7 +279,7 @@ impl Rollout {
         {
             Some(Wait::JustStarted)
         } else {
-            self.awaits_reload(members).then_some(Wait::NotApplied)
+            None
         }
     }
 }
@@ -283,7 +324,7 @@ mod tests {
             let (mut site, mut rollout) = (Site::default(), Rollout::default());
             for step in Script::parse(&script).steps() {
                 site.apply(step);
-                rollout.apply(step, &site);
+                rollout.apply(step);
             }
             let found = rollout.reason_for(&hosts(members), &site);
             assert_eq!(found, expected, "{old} becomes {new}");

@@ -3,7 +3,7 @@
 use std::{fmt, time::Duration};
 
 use super::file::{File, Hosts, hosts};
-use crate::NodeNumber;
+use crate::{LinkNumber, NodeNumber};
 
 /// Rounds of steps, such as `setup abc, start abc; power-off bc; expected a 1`.
 ///
@@ -23,10 +23,12 @@ use crate::NodeNumber;
 /// | `snapshot ab`, `restore ab` | the state directories of stopped hosts are saved, or set back |
 /// | `cut ab` | these hosts reach only each other and corosync-qnetd |
 /// | `unplug ab` | these hosts reach nothing; before `start`, their network comes late |
-/// | `heal` | ends each `cut` and `unplug` |
+/// | `heal` | ends each `cut`, `unplug` and `link-down` |
+/// | `no-address ab 1`, `address ab 1` | in a rollout, these hosts lose or get their addresses on that link |
+/// | `link-down 0` | in a rollout, that link drops all packets |
 /// | `qnetd-down`, `qnetd-up` | corosync-qnetd is killed, or starts again |
 /// | `expected a 1`, `votes a 2` | `corosync-quorumtool -e 1` or `-v 2` on that host |
-/// | `reload a` | `corosync-cfgtool -R` on that host; with a typo or different files, it must change nothing |
+/// | `reload a` | `corosync-cfgtool -R` on that host; with a typo, or while the files differ, it must change nothing |
 /// | `unblock a` | sets `quorum.cancel_wait_for_all` on that host, as `pcs quorum unblock` does |
 /// | `wait 500` | milliseconds between two faults |
 /// | `quorate ab`, `blocked ab` | after this round, our daemon must have quorum there, or must not and is not forced |
@@ -56,6 +58,9 @@ pub(super) enum Step {
     Each(Action, Hosts),
     Cut(Hosts),
     Heal,
+    NoAddress(Hosts, LinkNumber),
+    Address(Hosts, LinkNumber),
+    LinkDown(LinkNumber),
     QnetdDown,
     QnetdUp,
     Run(NodeNumber, Tool),
@@ -151,10 +156,19 @@ impl Round {
 }
 
 impl Step {
+    /// Whether it gives a host its file or address, or stops one.
+    pub(super) fn is_part_of_rollout(&self) -> bool {
+        matches!(
+            self,
+            Self::File(..) | Self::Address(..) | Self::Each(Action::Stop, _)
+        )
+    }
+
     fn parse(text: &str) -> Self {
         let words: Vec<_> = text.split_whitespace().collect();
         let number = |word: &str| -> u32 { word.parse().expect("a number in a step") };
         let host = |word| hosts(word).pop_first().expect("a word has a letter");
+        let link = |word: &str| word.parse().expect("a link in a step");
         match words[..] {
             ["setup", _, ..] => Self::Setup(File::parse(&words[1..])),
             ["file", who, ..] => Self::File(File::parse(&words[1..]), hosts(who)),
@@ -171,6 +185,9 @@ impl Step {
             ["unplug", who] => Self::Each(Action::Unplug, hosts(who)),
             ["cut", who] => Self::Cut(hosts(who)),
             ["heal"] => Self::Heal,
+            ["no-address", who, on] => Self::NoAddress(hosts(who), link(on)),
+            ["address", who, on] => Self::Address(hosts(who), link(on)),
+            ["link-down", on] => Self::LinkDown(link(on)),
             ["qnetd-down"] => Self::QnetdDown,
             ["qnetd-up"] => Self::QnetdUp,
             ["expected", who, votes] => Self::Run(host(who), Tool::Expected(number(votes))),

@@ -50,12 +50,21 @@ impl Site {
                 self.load(&self.partition_of(*host));
             }
             Step::Run(..)
+            | Step::NoAddress(..)
+            | Step::Address(..)
+            | Step::LinkDown(_)
             | Step::Wait(_)
             | Step::Timed
             | Step::Turn
             | Step::Quorate(_)
             | Step::Blocked(_) => {}
         }
+    }
+
+    /// A reload in a rollout has found different files. corosync applies each of them, and our
+    /// daemon does so later.
+    pub(super) fn defer_reload(&mut self, host: NodeNumber) {
+        self.load(&self.partition_of(host));
     }
 
     /// Whether all members of this host's partition have the same valid file.

@@ -4,6 +4,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
+    net::Ipv4Addr,
     path::Path,
     process::{Command, Output},
     thread,
@@ -22,7 +23,7 @@ use super::{
     watcher::{Callback, Watcher},
 };
 use crate::{
-    Cluster, Flavour, HANG, NodeNumber, Spec, eventually, now_ns,
+    Cluster, Flavour, HANG, LinkNumber, Network, NodeNumber, Spec, eventually, now_ns,
     qdevice::{Qdevice, Qnetd},
     sandbox,
 };
@@ -35,6 +36,8 @@ pub(crate) struct Testbed {
     qnetd: Option<Qnetd>,
     /// Their cables are pulled, because a machine without power sends no last packets.
     powered_off: Hosts,
+    /// The hosts that have a second address on link 0.
+    moved: Hosts,
     /// While the files of a rollout differ, corosync may form rings without end. It then neither
     /// reports that it is ready nor stops, and the rollout continues as it would under systemd.
     may_hang: bool,
@@ -53,17 +56,16 @@ impl Testbed {
             hosts: true,
             ..Spec::default()
         });
-        for host in Hosts::from_iter(script.files().flat_map(|file| file.moved.clone())) {
-            let address = format!("{}/24", second_address(host));
-            let add = ["address", "add", &address, "dev", "eth0"];
-            let namespace = cluster.network().node(host);
-            namespace.enter(|| sandbox::run(Command::new("ip").args(add)));
-        }
         let has_device = script.files().any(File::has_device);
-        Self {
+        let this = Self {
             qnetd: has_device.then(|| Qnetd::start(&cluster)),
+            moved: script.files().flat_map(|file| file.moved.clone()).collect(),
             ..Self::of(cluster)
+        };
+        for &host in &this.moved {
+            this.add_address(host, 0, second_address(host));
         }
+        this
     }
 
     /// Takes over a cluster in which no daemon runs yet.
@@ -74,6 +76,7 @@ impl Testbed {
             devices: BTreeMap::new(),
             qnetd: None,
             powered_off: Hosts::new(),
+            moved: Hosts::new(),
             may_hang: false,
             cluster,
         }
@@ -105,6 +108,20 @@ impl Testbed {
                     self.cluster.network().set_cable(host, true);
                 }
             }
+            Step::NoAddress(hosts, link) => {
+                for &host in hosts {
+                    self.ip(host, &format!("-4 address flush dev eth{link}"));
+                }
+            }
+            Step::Address(hosts, link) => {
+                for &host in hosts {
+                    self.add_address(host, *link, Network::address_on(*link, host));
+                    if *link == 0 && self.moved.contains(&host) {
+                        self.add_address(host, 0, second_address(host));
+                    }
+                }
+            }
+            Step::LinkDown(link) => self.cluster.network().lose_on(*link, 100),
             Step::QnetdDown => self.qnetd = None,
             Step::QnetdUp => self.qnetd = Some(Qnetd::start(&self.cluster)),
             Step::Wait(time) => thread::sleep(*time),
@@ -308,6 +325,15 @@ impl Testbed {
             }
         }
         logs
+    }
+
+    fn add_address(&self, host: NodeNumber, link: LinkNumber, address: Ipv4Addr) {
+        self.ip(host, &format!("address add {address}/24 dev eth{link}"));
+    }
+
+    fn ip(&self, host: NodeNumber, arguments: &str) {
+        let namespace = self.cluster.network().node(host);
+        namespace.enter(|| sandbox::run(Command::new("ip").args(arguments.split(' '))));
     }
 
     fn write(&self, file: &File, hosts: &Hosts, key_number: u8) {

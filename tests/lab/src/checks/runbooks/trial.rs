@@ -179,7 +179,7 @@ impl<'a> Player<'a> {
                     let status = self.theirs.run(*host, *tool).status;
                     self.note(format_args!("{tool} with corosync: {status}"));
                     if self.run_on_ours(*host, *tool).is_err() {
-                        self.rollout.apply(step, &self.site);
+                        self.site.defer_reload(*host);
                     }
                 }
                 Step::Run(host, tool) => self.run_on_both(*host, *tool)?,
@@ -265,6 +265,7 @@ impl<'a> Player<'a> {
         }
         self.record(Vec::new());
         self.rollout.record(&quorate);
+        self.rollout.settle(&self.site);
         self.quorate = quorate;
         Ok(())
     }
@@ -272,11 +273,12 @@ impl<'a> Player<'a> {
     /// A rule for each ring that has quorum with corosync, and none with our daemon.
     fn rules_for_withheld(&self, ours: &Rings, theirs: &Rings) -> Result<Vec<Wait>, Ending> {
         let quorate = rollout::quorate(ours);
-        let is_last = self.played == self.runbook.script.steps().count();
+        let mut steps_left = self.runbook.script.steps().skip(self.played);
+        let is_complete = !steps_left.any(Step::is_part_of_rollout);
         let mut rules = Vec::new();
         for (members, _) in theirs.iter().filter(|(_, is_quorate)| **is_quorate) {
-            // Until the last turn, the two daemons may leave out different hosts.
-            if members.is_subset(&quorate) || !is_last && !members.is_disjoint(&quorate) {
+            // Until the last host has had its turn, the two daemons may leave out different hosts.
+            if members.is_subset(&quorate) || !is_complete && !members.is_disjoint(&quorate) {
                 continue;
             }
             let status = self.ours.status(members);
@@ -291,9 +293,9 @@ impl<'a> Player<'a> {
             };
             let rule = self.rollout.reason_for(members, &self.site);
             rules.push(rule.ok_or_else(|| worse(Symptom::NoQuorum))?);
-            // With its old file, corosync would have no quorum either, so the tool advises nothing.
+            // Force would apply to the old file, so the reload has named the nodes to edit instead.
             let is_silent = status.as_ref().is_some_and(|it| it.way_out().is_none());
-            if is_silent && !self.rollout.awaits_reload(members) {
+            if is_silent && !self.rollout.awaits_file(members) {
                 return Err(worse(Symptom::NoWayOut));
             }
         }
@@ -349,7 +351,7 @@ impl<'a> Player<'a> {
     /// Notes a step that has taken effect in our cluster.
     fn follow(&mut self, step: &Step, began_ns: u64) {
         self.history.apply(step);
-        self.rollout.apply(step, &self.site);
+        self.rollout.apply(step);
         self.voters.apply(step, &self.site);
         self.exceptions
             .apply(step, began_ns..now_ns(), &self.site, &self.voters);

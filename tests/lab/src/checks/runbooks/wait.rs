@@ -41,9 +41,6 @@ pub enum Wait {
     /// "Other quorum options": each member's file has `wait_for_all`, and lists an absent node.
     /// corosync counts votes instead, so a new node can stand in for a dead one.
     ForAll,
-    /// "Configuration and key": a member still runs with its old file, because the files differed at
-    /// its reload, or that would have replaced the only link. corosync applies each file by itself.
-    NotApplied,
 }
 
 /// The ways of counting votes that a cluster has used.
