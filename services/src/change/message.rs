@@ -216,6 +216,7 @@ mod tests {
                     seq: 10,
                     rep: 11,
                     round: 12,
+                    skipped_from: None,
                 }),
             },
             stored_votes: 13,

@@ -186,25 +186,39 @@ impl MemberReports {
             .saturating_add((!votes.is_quorate()).into())
     }
 
+    /// The lowest `config_version` of the members' files.
+    pub(super) fn lowest_version(&self) -> Option<u64> {
+        self.files().map(|file| file.version).min()
+    }
+
     /// Why a proposal of node `by` would destroy an earlier change that is still spreading.
     pub(super) fn objection(&self, by: NodeId, proposal: &Proposal) -> Option<String> {
         let base = &self.delivered.get(&by)?.file;
         let own = &self.own.file;
+        // Two files have the same version, and ours outranks the one from which the proposal was
+        // made.
         let is_rival = own.version == base.version && own.digest != base.digest;
+        let outranks_base = is_rival
+            && own
+                .agreement
+                .is_some_and(|it| base.yields_to(own.version, it));
+        // Only the node that proposes knows whether its file has skipped versions.
+        let overtakes_own = |file: &InstalledFile| {
+            file.agreement
+                .is_some_and(|it| own.is_overtaken_by(file.version, it))
+        };
+        let is_outdated = outranks_base || by == self.me && self.files().any(overtakes_own);
         match proposal {
             // Some members have yet to switch to the last key, which a new one would overwrite in
             // `authkey.new`.
             Proposal::Key(_) if self.keys.values().any(|key| *key != self.keys[&by]) => {
                 Some(DIFFERENT_KEYS.to_owned())
             }
-            // Two files have the same version, and ours outranks the one from which the proposal
-            // was made. With its higher version, the proposal would undo the change in ours.
-            Proposal::File(_) if is_rival && base.yields_to(own.version, own.agreement?) => {
-                Some(format!(
-                    "node {by} has not received the latest configuration yet: retry in a moment, \
-                     or on this node"
-                ))
-            }
+            // With its higher version, the proposal would undo the later change.
+            Proposal::File(_) if is_outdated => Some(format!(
+                "node {by} has not received the latest configuration yet: retry in a moment, \
+                     or on another node"
+            )),
             _ => None,
         }
     }
@@ -262,7 +276,12 @@ impl Goal {
             // A later command of the same ring was made from the wanted file, and so contains it.
             Self::File(wanted) => member.file.agreement.is_some_and(|found| {
                 let round = found.round.min(wanted.round);
-                Agreement { round, ..found } == wanted
+                let skipped_from = wanted.skipped_from;
+                Agreement {
+                    round,
+                    skipped_from,
+                    ..found
+                } == wanted
             }),
         }
     }

@@ -417,7 +417,11 @@ impl<C: LoadedConfig> FileStore<C> {
             // A plain reload has read its files from the disk, so there is nothing to write.
             CheckSubject::OwnFiles => {}
             CheckSubject::Key(_) => self.writer.install_key(&config.settings().links),
-            CheckSubject::File(_, agreement) => {
+            CheckSubject::File(_, mut agreement) => {
+                // The round does not read the text, so it has assumed that versions are skipped.
+                agreement
+                    .skipped_from
+                    .take_if(|from| file.version.saturating_sub(*from) <= 1);
                 file.agreement = Some(agreement);
                 self.writer.push(FileWrite::Config(file.clone()), None);
             }

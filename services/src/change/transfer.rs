@@ -128,6 +128,12 @@ pub(crate) struct FileNews {
     digest: u64,
     version: u64,
     agreement: Agreement,
+    /// [`Agreement::skipped_from`].
+    #[serde(
+        deserialize_with = "codec::if_present",
+        skip_serializing_if = "Option::is_none"
+    )]
+    skipped_from: Option<u64>,
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -169,6 +175,7 @@ impl ConfigSync {
             digest: self.file.digest,
             version: self.file.version,
             agreement: agreement?,
+            skipped_from: agreement?.skipped_from,
         };
         (news.version > 0).then_some(news)
     }
@@ -272,7 +279,8 @@ impl ConfigSync {
 
     /// A peer announces its file. Declines it unless it outranks ours. Otherwise starts the fetch,
     /// or repeats the last request, which recovers from a lost frame.
-    fn on_news(&mut self, now: Instant, from: NodeId, news: FileNews) {
+    fn on_news(&mut self, now: Instant, from: NodeId, mut news: FileNews) {
+        news.agreement.skipped_from = news.skipped_from;
         let digest = news.digest;
         let version = news.version;
         if digest == self.file.digest || !self.file.yields_to(version, news.agreement) {
@@ -420,6 +428,7 @@ mod tests {
             seq,
             rep: 1,
             round,
+            skipped_from: None,
         });
         InstalledFile {
             agreement,
@@ -600,6 +609,7 @@ mod tests {
             digest: 3,
             version: 2,
             agreement: Agreement::default(),
+            skipped_from: None,
         });
         for note in [
             piece(0, 4),
@@ -623,6 +633,7 @@ mod tests {
             digest: 3,
             version: 2,
             agreement: Agreement::default(),
+            skipped_from: None,
         });
         let piece = |offset, bytes| {
             Note::Piece(FilePiece {
@@ -680,7 +691,9 @@ mod tests {
                 seq: 3,
                 rep: 4,
                 round: 5,
+                skipped_from: None,
             },
+            skipped_from: None,
         });
         assert_eq!(news.encode()[..], [0x80, 0, 1, 2, 0, 3, 4, 5]);
         for note in [
@@ -715,7 +728,9 @@ mod tests {
                     seq: 4,
                     rep: 5,
                     round: 6,
+                    skipped_from: None,
                 },
+                skipped_from: None,
             }),
             Note::Have {
                 digest: 1,

@@ -42,6 +42,10 @@ pub struct Agreement {
     /// The reload of that ring that has distributed the file, counted from 1. 0: the members had
     /// the file already.
     pub round: u32,
+    /// If that command has skipped versions: the lowest `config_version` that it was to replace.
+    /// The members' reports leave it out, and config sync sends it separately.
+    #[serde(skip)]
+    pub skipped_from: Option<u64>,
 }
 
 impl InstalledFile {
@@ -78,6 +82,15 @@ impl InstalledFile {
             // (`round > 0`). Otherwise the versions decide.
             return own < agreement;
         }
+        if self.is_overtaken_by(version, agreement) {
+            return true;
+        }
+        if self
+            .agreement
+            .is_some_and(|own| agreement.is_overtaken(version, self.version, own))
+        {
+            return false;
+        }
         if version != self.version {
             return version > self.version;
         }
@@ -88,6 +101,12 @@ impl InstalledFile {
             return self.distribution().is_some_and(|own| own > agreement);
         }
         self.distribution().is_some_and(|own| own < agreement)
+    }
+
+    /// Whether an agreed file with this lower version is a later change.
+    pub(crate) fn is_overtaken_by(&self, version: u64, agreement: Agreement) -> bool {
+        self.agreement
+            .is_some_and(|own| own.is_overtaken(self.version, version, agreement))
     }
 
     /// The agreement, if a command has distributed the file.
@@ -103,7 +122,18 @@ impl Agreement {
             seq: ring.seq.0,
             rep: ring.rep.get(),
             round,
+            skipped_from: None,
         }
+    }
+
+    /// Whether a later ring has agreed on a version that the command for `own_version` has skipped.
+    /// For example, alpha alone has got a change from 5 to 10, and the others have gone on to 7.
+    ///
+    /// The later ring alone would not prove that: sequences start again if all state directories
+    /// are lost, and an absent node's version 5 would then replace 10.
+    fn is_overtaken(self, own_version: u64, version: u64, other: Self) -> bool {
+        let is_skipped = |from| from < version && version < own_version;
+        self.skipped_from.is_some_and(is_skipped) && self < other
     }
 }
 
@@ -128,6 +158,38 @@ mod tests {
     }
 
     #[test]
+    fn a_change_that_skips_versions_yields_only_to_later_ones_among_them() {
+        let file = |version, seq, round, skipped_from| InstalledFile {
+            version,
+            agreement: Some(Agreement {
+                seq,
+                round,
+                skipped_from,
+                ..Agreement::default()
+            }),
+            ..InstalledFile::default()
+        };
+        let yields = |own: &InstalledFile, to: &InstalledFile| {
+            own.yields_to(to.version, to.agreement.expect("agreed"))
+        };
+        let skipping = file(10, 8, 1, Some(5));
+        for (why, other, wins) in [
+            ("a later command", file(6, 12, 1, None), true),
+            (
+                "a later command that skips, too",
+                file(9, 12, 1, Some(5)),
+                true,
+            ),
+            ("a later edit by hand", file(7, 12, 0, None), true),
+            ("an earlier interrupted command", file(6, 4, 1, None), false),
+            ("the old file, agreed late", file(5, 12, 0, None), false),
+        ] {
+            assert_eq!(yields(&skipping, &other), wins, "{why}");
+            assert_eq!(yields(&other, &skipping), !wins, "{why}");
+        }
+    }
+
+    #[test]
     fn a_command_after_force_outranks_higher_versions_of_the_nodes_that_were_off() {
         let file = |version, forced, round| InstalledFile {
             version,
@@ -136,6 +198,7 @@ mod tests {
                 seq: 4,
                 rep: 1,
                 round,
+                skipped_from: None,
             }),
             ..InstalledFile::default()
         };

@@ -15,6 +15,7 @@ fn ring(seq: u64) -> Agreement {
         seq,
         rep: 1,
         round: 1,
+        skipped_from: None,
     }
 }
 
@@ -336,6 +337,7 @@ fn agreements_of_earlier_releases_are_read() {
         seq: 2,
         rep: 3,
         round: 4,
+        skipped_from: None,
     });
     let file = InstalledFile {
         agreement,

@@ -22,6 +22,7 @@ fn find(records: &str, digest: u64) -> Option<Agreement> {
         seq: words.next()?.parse().ok()?,
         rep: words.next()?.parse().ok()?,
         round: words.next()?.parse().ok()?,
+        skipped_from: words.next().and_then(|word| word.parse().ok()),
     })
 }
 
@@ -29,9 +30,14 @@ fn find(records: &str, digest: u64) -> Option<Agreement> {
 /// replaced the old one.
 pub(super) fn add(records: &str, digest: u64, new: Agreement) -> String {
     let key = format!("{digest:016x} ");
+    let skipped_from = new.skipped_from.map(|version| format!(" {version}"));
     let first = format!(
-        "{key}{} {} {} {}\n",
-        new.forced, new.seq, new.rep, new.round
+        "{key}{} {} {} {}{}\n",
+        new.forced,
+        new.seq,
+        new.rep,
+        new.round,
+        skipped_from.unwrap_or_default()
     );
     let others = records.lines().filter(|line| !line.starts_with(&key));
     others
@@ -40,3 +46,17 @@ pub(super) fn add(records: &str, digest: u64, new: Agreement) -> String {
 }
 
 const LINES_MAX: usize = 4;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn skipped_versions_are_remembered() {
+        let agreement = Agreement {
+            skipped_from: Some(5),
+            ..Agreement::default()
+        };
+        assert_eq!(find(&add("", 7, agreement), 7), Some(agreement));
+    }
+}

@@ -12,6 +12,7 @@ const FIRST: Agreement = Agreement {
     seq: 4,
     rep: 1,
     round: 1,
+    skipped_from: None,
 };
 
 /// A file that lists nodes 1 to `nodes`.
@@ -390,6 +391,7 @@ fn an_edited_file_is_agreed_when_a_majority_with_quorum_uses_it() {
         seq: 16,
         rep: 1,
         round: 0,
+        skipped_from: None,
     });
     assert_eq!(cluster.agreed(), [None, agreement, agreement]);
 
@@ -410,7 +412,8 @@ fn a_file_is_agreed_if_all_members_of_a_quorate_half_use_it() {
             forced: 0,
             seq: 8,
             rep: 1,
-            round: 0
+            round: 0,
+            skipped_from: None,
         })
     );
 }

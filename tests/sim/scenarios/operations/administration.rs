@@ -20,6 +20,7 @@ tests! {
     votes_that_would_end_quorum_are_refused,
     a_change_that_is_cut_at_its_decision_is_reported_truly_and_settles,
     a_cut_change_of_files_without_a_version_is_reported_truly,
+    a_cut_change_that_skips_versions_replaces_no_later_one,
     a_rotation_that_is_cut_at_its_decision_is_reported_truly_and_settles,
     a_node_that_loses_power_before_it_has_written_the_key_adopts_it,
     a_key_that_a_full_disk_refuses_is_written_later,

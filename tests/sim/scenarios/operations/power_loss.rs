@@ -20,6 +20,7 @@ const AGREEMENT: Agreement = Agreement {
     seq: 4,
     rep: 1,
     round: 1,
+    skipped_from: None,
 };
 
 fn file(version: u8) -> ConfigFile {

@@ -70,6 +70,20 @@ fn cut_changes_of_version(version: u8) {
     assert!(tally.of("config set", "unknown") > 0, "{tally}");
 }
 
+/// Only the node that is cut off has the higher version when the majority makes another change.
+pub(crate) fn a_cut_change_that_skips_versions_replaces_no_later_one() {
+    let mut tally = Tally::default();
+    for (on, other, cut) in cuts_at_the_decision() {
+        let first = Step::Run(on, Command::Skip(Change::Token(15)));
+        let second = change(other, Change::Tie(Tie::Highest));
+        tally += &plan_holds(&Plan {
+            disk_max: Duration::from_millis(30),
+            ..Plan::of(3, &[(0, cut), (0, first), (3000, second)])
+        });
+    }
+    assert!(tally.of("config set", "unknown") > 0, "{tally}");
+}
+
 /// A second rotation must not replace the key that the lost node may use.
 pub(crate) fn a_rotation_that_is_cut_at_its_decision_is_reported_truly_and_settles() {
     let mut tally = Tally::default();

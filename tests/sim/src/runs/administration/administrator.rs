@@ -244,9 +244,14 @@ impl Administrator {
                     .find(|machine| self.is_blank(*machine) && self.may_join[*machine])?;
                 self.distribute("replace a machine", on, file, (Some(joiner), false))?;
             }
-            Command::Change(change) => {
+            Command::Change(change) | Command::Skip(change) => {
                 let before = self.file(on)?;
-                let file = changed(before, change)?;
+                let mut file = changed(before, change)?;
+                // A higher version is how an administrator overrides other changes on purpose.
+                let is_latest = self.made.last().is_some_and(|last| last.file == before);
+                if matches!(command, Command::Skip(_)) && is_latest {
+                    file.version += 4;
+                }
                 let joiner = file.listed().find(|machine| !before.lists(*machine));
                 let removed = before.listed().find(|machine| !file.lists(*machine));
                 let members = self.members(on);

@@ -53,6 +53,8 @@ pub enum Step {
 pub enum Command {
     /// `config set`, `node remove`, or `node add` followed by `corosync join` on the new machine.
     Change(Change),
+    /// The same, with a `config_version` that skips some, as from a template.
+    Skip(Change),
     /// `node add` and `corosync join` for a machine that was lost.
     Replace,
     /// `key rotate`.
@@ -302,6 +304,12 @@ impl Draw {
         };
         self.push(Step::Cut(cut));
         self.action(kind);
+        if let Some((_, Step::Run(_, command))) = self.steps.last_mut()
+            && let Command::Change(change) = *command
+            && cut.after.as_micros().is_multiple_of(2)
+        {
+            *command = Command::Skip(change);
+        }
         self.at += self.timing.scale(Duration::from_secs(3));
     }
 
