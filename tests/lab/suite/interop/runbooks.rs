@@ -41,7 +41,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 fn corosync_does_no_better_in_a_few_runbooks() {
     let mut chosen = table(|marks| marks.contains(&"sample"));
     // In this one, a rule withholds quorum.
-    chosen.push(rollout(4));
+    chosen.push(rollout(71_074));
     check(chosen);
 }
 
