@@ -535,13 +535,11 @@ impl Server {
             match outcome {
                 ZeroCopyOutcome::Reply(reply) => self.reply(client, &Reply::Cpg(reply)),
                 ZeroCopyOutcome::Request(request) => {
-                    if let cpg::Request::ZeroCopyExecute { message, .. } = &request {
-                        connection.count_multicast(message.len());
+                    let request = Request::Cpg(request);
+                    if let Request::Cpg(cpg::Request::ZeroCopyExecute { message, .. }) = &request {
+                        connection.count_multicast(&request, message.len());
                     }
-                    self.inputs.push(Input::Request {
-                        client,
-                        request: Request::Cpg(request),
-                    });
+                    self.inputs.push(Input::Request { client, request });
                 }
             }
             self.make_ready(client);

@@ -12,7 +12,7 @@ use rustix::{
 
 use super::{
     GoneCause, Input, Limits,
-    pace::Pace,
+    pace::{Backpressure, Pace},
     peer::LocalPeer,
     pending::Admitted,
     quota::QuotaOwner,
@@ -54,7 +54,6 @@ pub(super) struct Connection {
     flow_control: u32,
     /// The value for this client alone.
     flow_control_own: u32,
-    backpressure: Backpressure,
     figures: ClientStats,
 }
 
@@ -70,16 +69,6 @@ pub(super) enum RequestIntake {
     Held,
     /// The zero-copy thread has a request of this client. Later ones must not overtake it.
     AwaitingBuffer,
-}
-
-/// How a cpg client that is [slowed down](Pace) is told to try again.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Backpressure {
-    /// Its library sees the flow-control word, and does not send.
-    FlowControl,
-    /// For a client that has sent fragments. If flow control refuses a fragment, libcpg repeats it
-    /// for a whole second, in which the client reads nothing. See [`Connection::refuses_fragment`].
-    Replies,
 }
 
 /// An event that waits for room.
@@ -248,7 +237,6 @@ impl Connection {
             pace: Pace::default(),
             flow_control: 0,
             flow_control_own: 0,
-            backpressure: Backpressure::FlowControl,
             figures,
         }
     }
@@ -308,17 +296,26 @@ impl Connection {
 
     /// A client that is gone cannot catch up, and its last multicasts must still be read.
     fn is_slowed(&self) -> bool {
-        self.pace.is_slowed() && self.state == State::Open
+        self.pace.backpressure().is_some() && self.state == State::Open
     }
 
     fn is_slowed_by_flow_control(&self) -> bool {
-        self.is_slowed() && self.backpressure == Backpressure::FlowControl
+        self.pace.backpressure() == Some(Backpressure::FlowControl) && self.state == State::Open
     }
 
-    /// The server has accepted a multicast of this size from the client.
-    pub(super) fn count_multicast(&mut self, bytes: usize) {
+    /// The server has accepted this multicast from the client.
+    pub(super) fn count_multicast(&mut self, request: &Request, bytes: usize) {
+        let cost = bytes + EVENT_OVERHEAD_BYTES;
         if !self.queue.is_empty() {
-            self.pace.count_multicast(bytes + EVENT_OVERHEAD_BYTES);
+            self.pace.count_multicast(cost);
+        }
+        let before = self.pace.backpressure();
+        match request {
+            Request::Cpg(cpg::Request::PartialMulticast { .. }) => self.pace.handle_fragment(),
+            _ => self.pace.handle_whole_message(cost),
+        }
+        if self.pace.backpressure() != before {
+            self.show_flow_control();
         }
     }
 
@@ -439,7 +436,7 @@ impl Connection {
                 }
                 Incoming::Request(request) => {
                     if request.is_multicast() {
-                        self.count_multicast(bytes);
+                        self.count_multicast(&request, bytes);
                     }
                     inputs.push(Input::Request { client, request });
                 }
@@ -469,14 +466,10 @@ impl Connection {
 
     /// A client that is slowed down may not start another large message. Its library
     /// returns this reply to the application at once, so the client can read its events.
-    fn refuses_fragment(&mut self, request: &Request) -> bool {
+    fn refuses_fragment(&self, request: &Request) -> bool {
         let Request::Cpg(cpg::Request::PartialMulticast { kind, .. }) = request else {
             return false;
         };
-        if self.backpressure == Backpressure::FlowControl {
-            self.backpressure = Backpressure::Replies;
-            self.show_flow_control();
-        }
         self.is_slowed() && *kind == Some(cpg::Fragment::First)
     }
 
@@ -605,14 +598,14 @@ impl Connection {
             };
         }
         self.retry = (!self.queue.is_empty()).then_some(Retry { at, after });
-        let was_slowed = self.is_slowed();
+        let before = self.pace.backpressure();
         self.pace.assess(
             now,
             self.queue_bytes,
             shared.queued_bytes.total(),
             shared.limits.unread_bytes_max,
         );
-        if self.is_slowed() != was_slowed {
+        if self.pace.backpressure() != before {
             self.show_flow_control();
         }
         Ok(())

@@ -668,8 +668,11 @@ fn slowed(running: &Running) -> (Client, ClientId) {
 fn a_client_that_is_slowed_down_and_stops_reading_may_send_again() {
     let running = Running::start("behind", Transport::SharedMemory, small_queue());
     let (mut client, _) = slowed(&running);
-    wait_until("the client may send", || !running.is_held());
-    running.multicast(&mut client, 100_000);
+    // That is more than the server lets pass while the client is slowed down.
+    for _ in 0..30 {
+        wait_until("the client may send", || !running.is_held());
+        running.multicast(&mut client, 100_000);
+    }
 }
 
 #[test]
