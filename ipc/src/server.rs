@@ -26,6 +26,7 @@ mod stream;
 mod tests;
 mod transport;
 mod turns;
+mod unfinished;
 mod user_threads;
 mod zero_copy;
 

@@ -18,6 +18,7 @@ use super::{
     quota::QuotaOwner,
     stream::{Descriptors, Received, receive},
     transport::{BufferPool, ClientChannel, Sent},
+    unfinished::{Cancelled, Unfinished},
 };
 use crate::{
     message::{
@@ -46,6 +47,9 @@ pub(super) struct Connection {
     owed: usize,
     queue: VecDeque<Queued>,
     queue_bytes: usize,
+    /// How many events have left the queue, which is the position of its first one.
+    queue_start: u64,
+    unfinished: Unfinished,
     /// When to try again to send the queued events. `None` if there are none.
     retry: Option<Retry>,
     pace: Pace,
@@ -233,6 +237,8 @@ impl Connection {
             owed: 0,
             queue: VecDeque::new(),
             queue_bytes: 0,
+            queue_start: 0,
+            unfinished: Unfinished::default(),
             retry: None,
             pace: Pace::default(),
             flow_control: 0,
@@ -546,16 +552,32 @@ impl Connection {
         } else {
             MESSAGE_BYTES_SHARED
         };
+        let position = self.queue_start + self.queue.len() as u64;
         self.queue.push_back(if bytes >= shared_from {
             Queued::Shared(Box::new(event.clone()))
         } else {
-            let mut encoded = Vec::with_capacity(bytes);
-            event.encode(&mut encoded);
-            Queued::Encoded(encoded.into_boxed_slice())
+            Queued::encoded(event)
         });
         self.queue_bytes += cost;
         shared.queued_bytes.all += cost;
+        if let Some(cancelled) = self.unfinished.handle_event(event, position) {
+            self.free_fragments(&cancelled, shared);
+        }
         Ok(())
+    }
+
+    /// Frees those fragments of a cancelled message that are still in the queue.
+    fn free_fragments(&mut self, cancelled: &Cancelled, shared: &mut SharedResources) {
+        for position in &cancelled.positions {
+            let Some(index) = position.checked_sub(self.queue_start) else {
+                continue;
+            };
+            let placeholder = Queued::encoded(&cancelled.placeholder);
+            let fragment = std::mem::replace(&mut self.queue[index as usize], placeholder);
+            let freed = fragment.encoded_bytes() - cancelled.placeholder.encoded_bytes();
+            self.queue_bytes -= freed;
+            shared.queued_bytes.remove(self.watcher(), freed);
+        }
     }
 
     /// Sends queued events, as many as the client has room for.
@@ -587,6 +609,7 @@ impl Connection {
             self.queue_bytes -= cost;
             shared.queued_bytes.remove(self.watcher(), cost);
             self.queue.pop_front();
+            self.queue_start += 1;
             self.pace.handle_read(now);
             self.owe_doorbell();
             // Refill less often for a client that is far behind. Its buffer lasts until then, and
@@ -596,6 +619,10 @@ impl Connection {
             } else {
                 RETRY_FIRST
             };
+        }
+        if self.queue.is_empty() {
+            // The next fragments bypass the queue.
+            self.unfinished = Unfinished::default();
         }
         self.retry = (!self.queue.is_empty()).then_some(Retry { at, after });
         let before = self.pace.backpressure();
@@ -635,6 +662,14 @@ impl Connection {
             }
         }
         Doorbells::Rung
+    }
+}
+
+impl Queued {
+    fn encoded(event: &Event) -> Self {
+        let mut encoded = Vec::with_capacity(event.encoded_bytes());
+        event.encode(&mut encoded);
+        Self::Encoded(encoded.into_boxed_slice())
     }
 }
 

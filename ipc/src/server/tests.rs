@@ -691,6 +691,46 @@ fn a_client_that_never_reads_is_refused_nothing_until_the_limit() {
 }
 
 #[test]
+fn cancelled_messages_do_not_fill_the_queue_and_the_others_stay_whole() {
+    use cpg::Fragment::{Continued, First, Last};
+    let running = Running::start("cancelled", Transport::SharedMemory, small_queue());
+    let (mut client, id) = running.join();
+    let fragment = |pid, kind, bytes| {
+        Event::Cpg(cpg::Event::PartialDeliver {
+            group: GroupName::new(b"g").expect("short"),
+            nodeid: 1,
+            pid,
+            message_bytes: 1_800_000,
+            kind,
+            fragment: vec![7; bytes].into(),
+        })
+    };
+    let sent = |pid, kind| fragment(pid, kind, 600_000);
+    // The ring holds one fragment. Process 1 needs 21 attempts, which is more than twice the limit.
+    let mut events = vec![sent(2, First), sent(2, Continued)];
+    let mut expected = events.clone();
+    for _ in 0..20 {
+        events.extend([sent(1, First), sent(1, Continued)]);
+        expected.extend([fragment(1, Continued, 0), fragment(1, Continued, 0)]);
+    }
+    let whole = [First, Continued, Last].map(|kind| sent(1, kind));
+    let rest = [&whole[..], &[sent(2, Last)], &whole].concat();
+    events.extend(rest.clone());
+    expected.extend(rest);
+    running.with(move |server| events.iter().for_each(|event| server.notify(id, event)));
+    wait_until("no event is deferred", || {
+        running.with(|server| !server.is_behind())
+    });
+    let unread = running.with(move |server| server.unread_events(id));
+    assert_eq!(unread, expected.len() as u64);
+    for (index, event) in expected.iter().enumerate() {
+        assert!(next_event(&mut client) == *event, "event {index}");
+    }
+    let clients = running.with(|server| server.stats().clients);
+    assert_eq!(clients[0].queued_bytes, 0);
+}
+
+#[test]
 #[ignore = "needs root"]
 fn a_user_who_only_watches_has_one_small_queue_for_all_connections() {
     let limits = Limits {
