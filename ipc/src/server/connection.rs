@@ -125,6 +125,8 @@ pub(super) enum State {
 pub(super) struct Retry {
     pub(super) at: Instant,
     after: Duration,
+    /// The unread events in the client's own buffer at the last attempt.
+    buffered_events: u32,
 }
 
 /// How many requests may still be taken, in number and in bytes.
@@ -525,6 +527,7 @@ impl Connection {
         self.retry.get_or_insert_with(|| Retry {
             at: Instant::now() + RETRY_FIRST,
             after: RETRY_FIRST,
+            buffered_events: self.channel.unread_events(),
         });
         Ok(())
     }
@@ -592,6 +595,10 @@ impl Connection {
         else {
             return Ok(());
         };
+        // A client may have to read thousands of small events before a large one has room.
+        if self.channel.unread_events() < retry.buffered_events {
+            self.pace.handle_read(now);
+        }
         let mut after = (retry.after * 2).min(RETRY_LAST);
         let mut at = now;
         while let Some(event) = self.queue.front() {
@@ -624,7 +631,11 @@ impl Connection {
             // The next fragments bypass the queue.
             self.unfinished = Unfinished::default();
         }
-        self.retry = (!self.queue.is_empty()).then_some(Retry { at, after });
+        self.retry = (!self.queue.is_empty()).then(|| Retry {
+            at,
+            after,
+            buffered_events: self.channel.unread_events(),
+        });
         let before = self.pace.backpressure();
         self.pace.assess(
             now,

@@ -31,7 +31,7 @@ pub(super) enum Backpressure {
 pub(super) struct Pace {
     /// Since its queue was last empty.
     sent_bytes: usize,
-    /// When it last made room for a queued event.
+    /// When it was last seen to read.
     read_at: Option<Instant>,
     tolerance: Option<Tolerance>,
     state: PaceState,

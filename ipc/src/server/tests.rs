@@ -676,6 +676,35 @@ fn a_client_that_is_slowed_down_and_stops_reading_may_send_again() {
 }
 
 #[test]
+fn a_client_that_reads_is_slowed_down_before_it_has_made_room() {
+    let running = Running::start("room", Transport::SharedMemory, small_queue());
+    let (mut client, id) = running.join();
+    let deliver = |bytes| {
+        Event::Cpg(cpg::Event::Deliver {
+            group: GroupName::new(b"g").expect("short"),
+            nodeid: 1,
+            pid: 1,
+            message: vec![0; bytes].into(),
+        })
+    };
+    // The large one fits only into a ring that is nearly empty.
+    let small = std::iter::repeat_n(deliver(1_000), 200);
+    let events = Vec::from_iter(small.chain([deliver(1_000_000)]));
+    running.with(move |server| events.iter().for_each(|event| server.notify(id, event)));
+    running.multicast(&mut client, 100_000);
+    for _ in 0..100 {
+        next_event(&mut client);
+        let retries = || running.with(|server| server.stats().clients[0].send_retries);
+        let before = retries();
+        wait_until("the server has looked", || retries() > before);
+        if running.is_held() {
+            return;
+        }
+    }
+    panic!("it is not slowed down");
+}
+
+#[test]
 fn a_client_that_never_reads_is_refused_nothing_until_the_limit() {
     let running = Running::start("transfer", Transport::SharedMemory, small_queue());
     let (mut client, id) = running.join();
