@@ -48,11 +48,16 @@ impl Cpg {
             .call(|client| async move { client.leave(group).await }))
     }
 
-    fn multicast(&self, message: &[u8], safe: bool) -> Call {
+    fn multicast(&self, message: &[u8], safe: bool, once: bool) -> Call {
         let guarantee = guarantee(safe);
         let message = Bytes::copy_from_slice(message);
-        self.0
-            .call(|client| async move { client.multicast(guarantee, message).await })
+        self.0.call(|client| async move {
+            if once {
+                client.multicast_once(guarantee, message).await
+            } else {
+                client.multicast(guarantee, message).await
+            }
+        })
     }
 
     fn members(&self, group: &[u8]) -> PyResult<Call> {

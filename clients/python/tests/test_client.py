@@ -24,6 +24,15 @@ from corosync import Disconnected, Error, ErrorCode, cmap, cpg, evs, quorum
 # Only prevents a test from hanging.
 HANG = 60
 
+# Joins and leaves the group in its argument until it is killed.
+VISITOR = """
+import contextlib, sys, corosync.cpg
+while True:
+    with corosync.cpg.Client() as client, contextlib.suppress(corosync.Error):
+        client.join(sys.argv[1].encode()).wait()
+        next(iter(client))
+"""
+
 names = itertools.count()
 
 
@@ -82,6 +91,31 @@ class Tasks(Case):
                 event = await anext(client)
                 assert isinstance(event, cpg.Deliver)
                 self.assertEqual(event.message[:4], number.to_bytes(4, "little"))
+
+    async def test_a_join_ends_a_single_attempt_at_a_large_message(self) -> None:
+        group = fresh()
+        async with cpg.Client() as client:
+            await client.join(group)
+
+            async def delivered() -> bytes:
+                while not isinstance(event := await anext(client), cpg.Deliver):
+                    pass
+                return event.message
+
+            with subprocess.Popen([sys.executable, "-c", VISITOR, group]) as visitor:
+                try:
+                    while True:
+                        try:
+                            await client.multicast(bytes(8_000_000), once=True)
+                            await delivered()
+                        except Error as error:
+                            if error.code != ErrorCode.TRY_AGAIN:
+                                self.assertEqual(error.code, ErrorCode.INTERRUPT)
+                                break
+                finally:
+                    visitor.kill()
+            await client.multicast(b"next", once=True)
+            self.assertEqual(await delivered(), b"next")
 
     async def test_a_reader_that_gives_up_loses_no_event(self) -> None:
         async with joined() as client:

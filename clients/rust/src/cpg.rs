@@ -21,7 +21,7 @@ use crate::{
     dialogue::{Answer, Ask, Protocol, done},
     service::{calls, clients},
 };
-use dialogues::{Fragments, Iterate};
+use dialogues::{Attempts, Fragments, Iterate};
 use reassembly::Reassembly;
 
 pub use ipc::message::{
@@ -123,15 +123,29 @@ impl Client {
     ///
     /// A message above [`ATOMIC_MESSAGE_BYTES_MAX`] is sent in fragments, which the receivers
     /// reassemble. The call then waits until the ring has delivered it, and starts again if a process
-    /// joins the group meanwhile.
+    /// joins the group meanwhile. To read events between the attempts, use [`Self::multicast_once`].
     ///
     /// # Errors
     /// [`Error::Disconnected`]. With the other errors, no member receives the message:
     /// [`Error::TooBig`] from 4 GiB on; [`CsError::TooBig`] above the user's limit;
     /// [`CsError::NotExist`] or [`CsError::Access`] for fragments without a group or the right.
     pub fn multicast(&self, guarantee: Guarantee, message: &[u8]) -> Result<(), Error> {
+        self.send(guarantee, message, Attempts::UntilDelivered)
+    }
+
+    /// As [`Self::multicast`], but makes only one attempt at a message in fragments.
+    ///
+    /// # Errors
+    /// As [`Self::multicast`]. After two more, no member receives the message: read events, then
+    /// send it again. [`CsError::Interrupt`]: a process has joined meanwhile.
+    /// [`CsError::TryAgain`]: the daemon is busy, or this client is far behind with its events.
+    pub fn multicast_once(&self, guarantee: Guarantee, message: &[u8]) -> Result<(), Error> {
+        self.send(guarantee, message, Attempts::One)
+    }
+
+    fn send(&self, guarantee: Guarantee, message: &[u8], attempts: Attempts) -> Result<(), Error> {
         if message.len() > ATOMIC_MESSAGE_BYTES_MAX {
-            let fragments = Fragments::new(guarantee, Bytes::copy_from_slice(message))?;
+            let fragments = Fragments::new(guarantee, Bytes::copy_from_slice(message), attempts)?;
             return self.core.converse(fragments);
         }
         self.core
@@ -188,9 +202,30 @@ impl AsyncClient {
         guarantee: Guarantee,
         message: impl Into<Bytes>,
     ) -> Result<(), Error> {
-        let message = message.into();
+        self.send(guarantee, message.into(), Attempts::UntilDelivered)
+            .await
+    }
+
+    /// As [`Self::multicast`], but makes only one attempt at a message in fragments.
+    ///
+    /// # Errors
+    /// As [`Client::multicast_once`].
+    pub async fn multicast_once(
+        &self,
+        guarantee: Guarantee,
+        message: impl Into<Bytes>,
+    ) -> Result<(), Error> {
+        self.send(guarantee, message.into(), Attempts::One).await
+    }
+
+    async fn send(
+        &self,
+        guarantee: Guarantee,
+        message: Bytes,
+        attempts: Attempts,
+    ) -> Result<(), Error> {
         if message.len() > ATOMIC_MESSAGE_BYTES_MAX {
-            let fragments = Fragments::new(guarantee, message)?;
+            let fragments = Fragments::new(guarantee, message, attempts)?;
             return crate::asynchronous::converse(&self.core, fragments).await;
         }
         let request = Multicast {

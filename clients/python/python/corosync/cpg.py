@@ -105,7 +105,7 @@ class Client(Connection[Event]):
         """
         return self._cpg.leave(group)
 
-    def multicast(self, message: bytes, *, safe: bool = False) -> Call[None]:
+    def multicast(self, message: bytes, *, safe: bool = False, once: bool = False) -> Call[None]:
         """Sends a message of less than 4 GiB to the group.
 
         All members get it at the same position in the total order. With ``safe``, they get it when every node of the ring holds
@@ -113,12 +113,17 @@ class Client(Connection[Event]):
 
         The call ends when the message is queued for the daemon. The message has been sequenced once it comes
         back as an event. If the connection ends before that, the result is unknown. A message above 1,047,552 bytes is
-        sent in fragments, which the receivers reassemble; the call then waits until the ring has delivered it.
+        sent in fragments, which the receivers reassemble; the call then waits until the ring has delivered it, and starts
+        again if a process joins the group meanwhile.
+
+        With ``once``, it makes only one attempt at such a message, so that you can read events before the next. No member
+        gets the message after `ErrorCode.INTERRUPT` (a process has joined) or `ErrorCode.TRY_AGAIN` (the daemon is busy, or this
+        client is far behind with its events).
 
         `ErrorCode.NOT_EXIST`: a message in fragments from a client in no group. Smaller ones are dropped.
         `ErrorCode.TOO_BIG`: it is too large. A user with neither the right ``manage`` nor pacemaker's group may send 64 MiB.
         """
-        return self._cpg.multicast(message, safe)
+        return self._cpg.multicast(message, safe, once)
 
     def members(self, group: bytes) -> Call[tuple[Member, ...]]:
         """The members of any group, at most 384. Members should use its events, which are ordered with the messages."""

@@ -75,8 +75,16 @@ impl Dialogue<Cpg> for Iterate {
     }
 }
 
+/// How often a large message is started.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Attempts {
+    One,
+    UntilDelivered,
+}
+
 /// Sends a large message in fragments.
 pub(super) struct Fragments {
+    attempts: Attempts,
     guarantee: Guarantee,
     message: Bytes,
     message_bytes: u32,
@@ -87,7 +95,11 @@ pub(super) struct Fragments {
 
 impl Fragments {
     /// For messages larger than [`ATOMIC_MESSAGE_BYTES_MAX`].
-    pub(super) fn new(guarantee: Guarantee, message: Bytes) -> Result<Self, Error> {
+    pub(super) fn new(
+        guarantee: Guarantee,
+        message: Bytes,
+        attempts: Attempts,
+    ) -> Result<Self, Error> {
         let too_big = |_| Error::TooBig {
             bytes: message.len(),
             max: u32::MAX as usize,
@@ -95,6 +107,7 @@ impl Fragments {
         let message_bytes = u32::try_from(message.len()).map_err(too_big)?;
         let request = fragment(guarantee, &message, message_bytes, 0);
         Ok(Self {
+            attempts,
             guarantee,
             message,
             message_bytes,
@@ -136,9 +149,13 @@ impl Dialogue<Cpg> for Fragments {
             }
             // The membership has changed, so receivers drop the fragments. Start again with the
             // first.
-            CsError::Interrupt => {
+            CsError::Interrupt if self.attempts == Attempts::UntilDelivered => {
                 self.go_to(0);
                 Ok(Step::Again)
+            }
+            // The daemon may be waiting for this client to read.
+            CsError::TryAgain if self.attempts == Attempts::One && self.start == 0 => {
+                Err(code.into())
             }
             code => step(Err(code)),
         }

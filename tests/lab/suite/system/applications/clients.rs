@@ -23,6 +23,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
     system_tests![
         [] names_and_lists_beyond_the_limits_are_refused,
         [] messages_of_no_bytes_of_the_most_and_of_one_more,
+        [] a_join_ends_a_single_attempt_at_a_large_message,
         [] what_one_clone_has_finalised_is_disconnected_for_all,
         [] a_client_may_end_its_own_connection_when_it_gets_an_event,
         [] a_child_is_told_that_the_connection_is_its_parents_and_may_have_its_own,
@@ -224,6 +225,55 @@ fn messages_of_no_bytes_of_the_most_and_of_one_more() {
             }
         });
     });
+}
+
+/// A member on another node joins and leaves until it has hit a message.
+fn a_join_ends_a_single_attempt_at_a_large_message() {
+    let cluster = Cluster::start(Spec {
+        flavour: Flavour::Ours,
+        nodes: 2,
+        token_ms: Some(5_000),
+        ..Spec::default()
+    });
+    let network = cluster.network();
+    let client = network.node(1).enter(joined);
+    let delivered = || loop {
+        if let Event::Deliver { message, .. } = event(&client) {
+            break message;
+        }
+    };
+    let visit = || {
+        let visitor = Client::connect_within(None, HANG).expect("connected");
+        match visitor.join(group()) {
+            Ok(()) => drop(event(&visitor)),
+            // The daemon has not removed the previous visitor yet.
+            Err(error) => assert_eq!(error.code(), CsError::Exist),
+        }
+    };
+    let send_until_it_fails = || {
+        let large = vec![1; 8_000_000];
+        let start = Instant::now();
+        loop {
+            assert!(start.elapsed() < HANG, "no attempt has failed");
+            match client.multicast_once(Guarantee::Agreed, &large) {
+                Ok(()) => assert!(delivered() == large),
+                Err(Error::Service(CsError::TryAgain)) => {}
+                Err(error) => break error,
+            }
+        }
+    };
+    let error = thread::scope(|scope| {
+        let sender = scope.spawn(send_until_it_fails);
+        while !sender.is_finished() {
+            network.node(2).enter(visit);
+        }
+        sender.join().expect("it ends")
+    });
+    assert_eq!(error.code(), CsError::Interrupt);
+    client
+        .multicast_once(Guarantee::Agreed, b"next")
+        .expect("sent");
+    assert_eq!(delivered(), &b"next"[..]);
 }
 
 fn large_messages_for_many_clients_are_whole_and_let_queries_pass() {
