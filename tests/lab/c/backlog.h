@@ -2,15 +2,18 @@
  * backlog: a member that sends much, in one of the styles in which real programs do, and records its deliveries.
  * backlog_cpg.c and backlog_evs.c supply the library.
  *
- *   PROGRAM GROUP INDEX STYLE COUNT BYTES WORK_US RECORD
+ *   PROGRAM GROUP INDEX STYLE COUNT SIZES WORK_US SEND_NS RECORD
  *
  *   burst       sends everything, repeating refused calls, and only then reads
  *   alternate   reads after each attempt to send
+ *   single      reads one event after each attempt, so that it falls behind
  *   thread      reads in another thread
  *   callback    sends everything from one callback
  *   echo        sends a few messages from each callback
  *
- * It needs WORK_US for each message that it reads. Commands are lines on standard input: "go" starts the sending, and "end"
+ * SIZES is a list such as 1x2000000,500x64, which it repeats until it has sent COUNT messages.
+ * It needs WORK_US for each message that it reads, and SEND_NS for each byte that it sends.
+ * Commands are lines on standard input: "go" starts the sending, and "end"
  * sends the message that ends the run. It prints "joined", "half" when half is sent, "sent" when all own messages are back,
  * "ended" when RECORD is complete, "disconnected" when its reading thread ends, and "lost CALL ERROR" before it gives up.
  * RECORD has a `struct head` for each message.
@@ -28,6 +31,8 @@ struct head {
 /* Numbers of messages without data. */
 enum { START = -3, LAST = -2, END = -1, ECHOES = 16 };
 
+enum { PAUSE_NS_MIN = 20000000 };
+
 static void attach(const char *group);
 static int descriptor(void);
 static cs_error_t multicast(void *bytes, size_t length);
@@ -35,8 +40,8 @@ static cs_error_t dispatch(cs_dispatch_flags_t flags);
 
 static const char *style;
 static uint32_t own, count, next;
-static size_t size;
-static unsigned work_us;
+static const char *sizes;
+static unsigned work_us, send_ns;
 static FILE *record;
 static bool has_started;
 
@@ -63,11 +68,35 @@ static void send_one(uint32_t number, size_t length)
 		check("multicast", result);
 		if (is("alternate"))
 			check("dispatch", dispatch(CS_DISPATCH_ALL));
+		if (is("single"))
+			check("dispatch", dispatch(CS_DISPATCH_ONE_NONBLOCKING));
 		if (result == CS_OK)
 			break;
 		usleep(1000);
 	}
 	free(bytes);
+	/* On a busy machine, a pause after each message would make it as slow as its reader. */
+	static size_t owed_ns;
+	owed_ns += length * send_ns;
+	if (owed_ns >= PAUSE_NS_MIN) {
+		usleep((useconds_t)(owed_ns / 1000));
+		owed_ns = 0;
+	}
+}
+
+static size_t next_size(void)
+{
+	static const char *rest = "";
+	static size_t left, size;
+	if (left == 0) {
+		int length = 0;
+		rest = *rest == ',' ? rest + 1 : sizes;
+		if (sscanf(rest, "%zux%zu%n", &left, &size, &length) != 2 || left == 0)
+			check("sizes", CS_ERR_INVALID_PARAM);
+		rest += length;
+	}
+	left--;
+	return size;
 }
 
 static void send_data(uint32_t most)
@@ -76,7 +105,7 @@ static void send_data(uint32_t most)
 		if (next == count / 2)
 			say("half");
 		if (next < count)
-			send_one(next, size);
+			send_one(next, next_size());
 		else
 			send_one((uint32_t)LAST, sizeof(struct head));
 	}
@@ -128,13 +157,14 @@ int main(int argc, char **argv)
 {
 	pthread_t reader;
 	(void)now_ns;
-	if (argc != 8 || !(record = fopen(argv[7], "w")))
+	if (argc != 9 || !(record = fopen(argv[8], "w")))
 		return 2;
 	own = (uint32_t)atol(argv[2]);
 	style = argv[3];
 	count = (uint32_t)atol(argv[4]);
-	size = (size_t)atol(argv[5]);
+	sizes = argv[5];
 	work_us = (unsigned)atol(argv[6]);
+	send_ns = (unsigned)atol(argv[7]);
 	attach(argv[1]);
 	if (is("thread"))
 		pthread_create(&reader, NULL, read_forever, NULL);

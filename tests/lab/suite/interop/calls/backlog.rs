@@ -3,6 +3,9 @@
 //! The members are `tests/lab/c/backlog.h`, on Debian's libcpg and on libevs. corosync is the oracle:
 //! it plays some of the rounds on cpg, so that the checks demand nothing that it does not give.
 
+mod pacing;
+mod sizes;
+
 use std::{collections::BTreeMap, fs, panic, path::PathBuf};
 
 use lab::{
@@ -11,25 +14,26 @@ use lab::{
 };
 use rustix::process::Signal;
 
+use self::sizes::Sizes;
 use crate::rounds::setting;
 
 pub(super) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::{DebianCorosync, Libcpg};
-    system_tests![
+    let backlogs = system_tests![
         [DebianCorosync, Libcpg] random_members_finish_with_one_order,
         [Libcpg] members_that_send_much_or_read_slowly_finish,
         [DebianCorosync, Libcpg] those_members_finish_on_corosync,
         [Libcpg] the_next_call_fails_after_a_disconnection_at_the_limit,
         [Libcpg] flooding_senders_and_a_stopped_reader_stay_within_the_limit,
-    ]
+    ];
+    backlogs.into_iter().chain(pacing::tests()).collect()
 }
 
 const MB: u64 = 1_000_000;
 const MIB: u64 = 1 << 20;
 const LIMIT: u64 = 256 * MIB;
-/// What the daemon counts for a message besides its bytes, at most.
-const EVENT_BYTES: u64 = 330;
-const STYLES: [&str; 5] = ["burst", "alternate", "thread", "callback", "echo"];
+const SMALL_LIMIT: u64 = 32 * MIB;
+const STYLES: [&str; 6] = ["burst", "alternate", "single", "thread", "callback", "echo"];
 
 #[derive(Clone, Debug)]
 struct Round {
@@ -49,9 +53,11 @@ struct Member {
     node: NodeNumber,
     style: &'static str,
     count: u64,
-    bytes: u64,
+    sizes: Sizes,
     /// The time that it needs for each message.
     work_us: u64,
+    /// The time that it needs for each byte that it sends.
+    send_ns: u64,
 }
 
 /// What happens when the first member has sent half of its messages.
@@ -70,8 +76,9 @@ fn sender(node: NodeNumber, style: &'static str, count: u64, bytes: u64) -> Memb
         node,
         style,
         count,
-        bytes,
+        sizes: Sizes::always(bytes),
         work_us: 0,
+        send_ns: 0,
     }
 }
 
@@ -102,26 +109,27 @@ impl Round {
             4 => Midway::Partition(at),
             _ => Midway::Nothing,
         };
-        // Even if no member read anything, no node would reach the limit. A long message is sent
-        // again after each join.
+        // Even if no member read anything, no node would reach the limit.
         let on = |node| nodes.iter().filter(|it| **it == node).count() as u64;
-        let (further, attempts) = match midway {
-            Midway::Nothing => (0, 1),
-            Midway::Leave(_) => (1, 1),
-            Midway::Join(_) | Midway::Partition(_) => (1, 2),
-        };
+        let further = u64::from(midway != Midway::Nothing);
         let crowd = (1..=3).map(on).max().unwrap_or(1) + further;
-        let mut budget = ((LIMIT - 8 * MIB) / crowd / attempts).min(90 * MB);
+        let mut budget = ((LIMIT - 8 * MIB) / crowd).min(90 * MB);
         let bytes_max = if service == Service::Cpg { 80 * MB } else { MB };
         let mut members = Vec::new();
         for node in nodes {
             // The first member takes at least half, so that most rounds have a real backlog.
             let share = budget / 2 + dice.u64(..=budget / 2);
-            let size = (f64::from(16 << dice.u32(..=23)) * (1.0 + dice.f64())) as u64;
-            let bytes = size.min(bytes_max).min(share).max(16);
-            let count = (share / (bytes + EVENT_BYTES)).clamp(u64::from(share > MB), 20_000);
-            budget = budget.saturating_sub(count * (bytes + EVENT_BYTES));
-            members.push(sender(node, STYLES[dice.usize(..5)], count, bytes));
+            let sizes = Sizes::draw(&mut dice, bytes_max, share);
+            let count = sizes.count_within(share);
+            budget = budget.saturating_sub(sizes.cost(count));
+            members.push(Member {
+                node,
+                style: STYLES[dice.usize(..STYLES.len())],
+                count,
+                sizes,
+                work_us: 0,
+                send_ns: 0,
+            });
         }
         // A slow member needs up to 3 s for all messages.
         let messages = members.iter().map(|it| it.count).sum::<u64>().max(1);
@@ -136,7 +144,7 @@ impl Round {
     }
 }
 
-/// Three nodes, and the programs of the members.
+/// The nodes, and the programs of the members.
 struct Bed {
     cluster: Cluster,
     programs: [PathBuf; 2],
@@ -152,9 +160,14 @@ struct Running {
 
 impl Bed {
     fn start(flavour: Flavour) -> Self {
+        Self::with_nodes(flavour, 3)
+    }
+
+    fn with_nodes(flavour: Flavour, nodes: NodeNumber) -> Self {
         Self {
             cluster: Cluster::start(Spec {
                 flavour,
+                nodes,
                 token_ms: Some(5_000),
                 ..Spec::default()
             }),
@@ -166,13 +179,27 @@ impl Bed {
         }
     }
 
+    /// Lowers the limit of node 1 to [`SMALL_LIMIT`], by a reload.
+    fn lower_limit(&mut self) {
+        let line = format!("[system]\nunread_bytes = {SMALL_LIMIT}");
+        let node = self.cluster.node(1);
+        node.edit_config(|text| text.replace("[system]", &line));
+        self.cluster.node_mut(1).daemon().signal(Signal::HUP);
+        self.cluster.node(1).wait_log("system.unread_bytes");
+    }
+
     fn join(&self, service: Service, index: usize, member: Member) -> Running {
         let record = self.cluster.node(1).directory().join(format!("{index}"));
         let program = &self.programs[service as usize];
         let mut command = self.cluster.command(member.node, program);
         command.args([&format!("g{}", self.rounds), &index.to_string()]);
         command.arg(member.style);
-        command.args([member.count, member.bytes, member.work_us].map(|it| it.to_string()));
+        command.args([
+            member.count.to_string(),
+            member.sizes.to_string(),
+            member.work_us.to_string(),
+            member.send_ns.to_string(),
+        ]);
         let mut running = Running {
             program: Program::start(command.arg(&record)),
             record,
@@ -192,7 +219,8 @@ impl Bed {
 
     fn wait_whole(&mut self, service: Service, running: &mut [Running]) {
         if self.cluster.spec().flavour == Flavour::Ours {
-            self.cluster.wait_ring(&[1, 2, 3]);
+            let all = Vec::from_iter(1..=self.cluster.spec().nodes);
+            self.cluster.wait_ring(&all);
         } else if service == Service::Cpg {
             let whole = format!("members {}", running.len());
             for member in running {
@@ -387,10 +415,7 @@ fn those_members_finish_on_corosync() {
 /// reaches the limit. That limit comes from a reload.
 fn the_next_call_fails_after_a_disconnection_at_the_limit() {
     let mut bed = Bed::start(Flavour::Ours);
-    let node = bed.cluster.node(1);
-    node.edit_config(|text| text.replace("[system]", "[system]\nunread_bytes = 33554432"));
-    bed.cluster.node_mut(1).daemon().signal(Signal::HUP);
-    bed.cluster.node(1).wait_log("system.unread_bytes");
+    bed.lower_limit();
     let slow = Member {
         work_us: 100_000,
         ..sender(1, "thread", 10_000, 100_000)
