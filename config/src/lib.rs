@@ -42,8 +42,8 @@ pub use host_lookup::Host;
 pub use loader::{
     conflicting_file, find, load, load_for_reload, next_file, parse, parse_on, text_of,
 };
-pub use parser::document::FILE_BYTES_MAX;
 pub use neighbour::{CONF, NATIVE, cluster_text};
+pub use parser::{document::FILE_BYTES_MAX, file::text_from};
 pub use settings::{
     ClusterSettings, Config, ExecutiveConfig, FileChoice, IpcSettings, IpcTransport, LogLevel,
     LoggingSettings, NodeSettings, ObserveSettings, Subsystem, SystemSettings, Timestamp,

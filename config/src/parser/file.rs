@@ -15,12 +15,19 @@ use crate::keyfile;
 pub(crate) const EXPOSED: &str =
     "this file is world-writable, so any user can grant themselves access";
 
-/// Reads a regular text file of limited size. `corosync.conf` may have comments in any character
-/// set, everything else must be UTF-8.
+/// Reads a regular text file of limited size.
 pub(crate) fn read_text(path: &Path) -> io::Result<String> {
-    let invalid = |message: String| io::Error::new(io::ErrorKind::InvalidData, message);
     let file = keyfile::open_regular(path)?
         .ok_or_else(|| invalid("it is not a regular file".to_owned()))?;
+    text_from(file, path)
+}
+
+/// Reads the text of the file at `path`, which may be a pipe. `corosync.conf` may have comments in
+/// any character set, everything else must be UTF-8.
+///
+/// # Errors
+/// If it cannot be read, is too long, or is not text.
+pub fn text_from(file: impl Read, path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     file.take(FILE_BYTES_MAX as u64 + 1)
         .read_to_end(&mut bytes)?;
@@ -43,6 +50,10 @@ pub(crate) fn read_text(path: &Path) -> io::Result<String> {
             Dialect::Toml => Err(not_text(offset)),
         }
     })
+}
+
+fn invalid(message: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
 /// The text with a replacement for each byte that is not UTF-8, except for the non-breaking space

@@ -16,7 +16,7 @@ use config::{
 use serde_json::{Value, json};
 
 use super::{Exit, config::refused, print, print_json};
-use crate::{Failure, proxmox};
+use crate::{ErrorCode, Failure, proxmox};
 
 #[derive(Args, Debug)]
 pub(crate) struct Convert {
@@ -176,14 +176,17 @@ fn switch(directory: &Path, as_json: bool) -> Result<Exit, Failure> {
 }
 
 fn read(file: &Path) -> Result<String, Failure> {
-    config::text_of(file)
+    fs::File::open(file)
+        .and_then(|opened| config::text_from(opened, file))
         .map_err(|error| Failure::new(format_args!("cannot read {}: {error}", file.display())))
 }
 
 fn reject(problems: &Diagnostics, as_json: bool) -> Result<Exit, Failure> {
     if as_json {
         let list: Vec<String> = problems.iter().map(ToString::to_string).collect();
-        print_json(&json!({ "errors": list }))?;
+        print_json(
+            &json!({ "error": problems.to_string(), "code": ErrorCode::Refused, "errors": list }),
+        )?;
     }
     writeln!(io::stderr(), "{problems}")?;
     Ok(Exit::Config)

@@ -530,7 +530,7 @@ fn a_toml_file_is_converted_to_corosync_conf() {
     }
 
     fs::write(path("large.conf"), "#".repeat(1 << 20)).expect("the directory is ours");
-    for (file, reason) in [("./large.conf", "more than"), ("/dev/zero", "regular file")] {
+    for (file, reason) in [("./large.conf", "more than"), ("/dev/zero", "more than")] {
         let (code, _, said) = run(&[file]);
         assert!(code == 1 && said.contains(reason), "{said}");
     }
