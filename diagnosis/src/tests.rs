@@ -1,4 +1,4 @@
-//! Hand-written facts, and what is made of them. The simulator tests the same on what nodes really
+//! Fixed facts, and what is made of them. The simulator tests the same on what nodes really
 //! record.
 
 mod arbiters;

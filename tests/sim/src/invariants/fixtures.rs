@@ -1,4 +1,4 @@
-//! Histories written by hand. Client `n` is the only one on node `n`, whose node id is `n + 1`.
+//! Fixed histories. Client `n` is the only one on node `n`, whose node id is `n + 1`.
 
 use ipc::message::{
     ClientId,

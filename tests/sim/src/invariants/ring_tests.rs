@@ -12,7 +12,7 @@ use super::{
 };
 use crate::history::{End, History, NodeHistory};
 
-/// A ring history written by hand. Nodes 0, 1 and 2 have the node ids 1, 2 and 3.
+/// A fixed ring history. Nodes 0, 1 and 2 have the node ids 1, 2 and 3.
 struct Rings(History);
 
 impl Rings {
