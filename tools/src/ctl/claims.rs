@@ -89,7 +89,7 @@ pub(super) fn run(options: &Options, daemon: &Daemon, as_json: bool) -> Result<E
             match list.map_err(failure)? {
                 Watched::Known(list) => show(list)?,
                 Watched::Unknown(reason) => {
-                    complain(as_json, crate::ErrorCode::OutcomeUnknown, &reason)
+                    complain(as_json, crate::ErrorCode::OutcomeUnknown, &reason);
                 }
             }
         }

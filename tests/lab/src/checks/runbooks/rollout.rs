@@ -220,7 +220,7 @@ impl Rollout {
                 self.not_restarted = &self.not_restarted - hosts;
             }
             Step::Each(Action::Stop | Action::PowerOff, hosts) => {
-                self.staying = &self.staying - hosts
+                self.staying = &self.staying - hosts;
             }
             _ => {}
         }
