@@ -337,6 +337,42 @@ pub(crate) fn an_edit_that_is_taken_back_applies_once_its_machines_are_stopped()
     assert_eq!(stopped, 3, "{tally}");
 }
 
+/// Node 1 is removed and added again, but starts with an edit that lists two further machines. They
+/// learn the voters from it, and keep it in their ring while nodes 2 and 3 have quorum.
+pub(crate) fn a_node_returns_once_the_strangers_in_its_ring_are_stopped() {
+    let edit = |on, change, copies, then| {
+        let edit = HandEdit {
+            change,
+            raises_version: true,
+            copies,
+            then,
+        };
+        Step::Edit(on, edit)
+    };
+    let mut plan = Plan {
+        disk_max: Duration::from_millis(30),
+        ..Plan::of(
+            3,
+            &[
+                (66_487, change(1, Change::Remove(2))),
+                (84_174, edit(1, Change::Remove(3), 60, Then::Reload)),
+                (97_533, Step::TakeBack(Then::Nothing)),
+                (159_891, fault(0, Fault::PowerCut, 12_470)),
+                (159_908, change(1, Change::Add(0))),
+                (168_552, edit(0, Change::Grow(43), 255, Then::Restart)),
+            ],
+        )
+    };
+    plan.file.token_tenths = 0;
+    plan.end = Duration::from_millis(168_577);
+    let tally = plan_holds(&plan);
+    let stopped = tally.of(
+        "finished at the end",
+        "a machine stopped that blocked a reload",
+    );
+    assert_eq!(stopped, 2, "{tally}");
+}
+
 /// Only nodes 2 and 4 are still voters, and are switched off for force. Just then, a reload that has
 /// waited for the next ring parts nodes 1 and 3, so that the command is lost with their ring.
 pub(crate) fn a_force_that_a_reload_has_interrupted_works_when_it_is_repeated() {

@@ -224,12 +224,15 @@ impl Administrator {
             self.stop_for_good(machine);
         }
         // A listed node may be in another ring, with machines that only a former edit has listed.
+        // Until some node has quorum, their stored votes may be needed.
+        let has_quorum = self.leader().is_some();
+        let is_spare = |machine: usize| has_quorum || self.number(machine).is_none();
         let outdated = file.listed().filter(|it| self.running(*it) != Some(file));
         let blocking = BTreeSet::from_iter(
             outdated
                 .filter(|it| self.is_ready(*it) && !self.members(on).contains(it))
                 .flat_map(|it| self.members(it))
-                .filter(|it| !file.lists(*it) && self.is_ready(*it) && self.number(*it).is_none()),
+                .filter(|it| !file.lists(*it) && self.is_ready(*it) && is_spare(*it)),
         );
         for machine in blocking {
             self.stop_for_good(machine);
