@@ -34,7 +34,7 @@ fn writes_under_force_outlast_the_return_of_the_others() {
 /// A write of node 3 waits in its stalled daemon. Node 2 then writes what the hung pmxcfs of node 1
 /// never stores, and is cut off. Node 3's write is the first one without node 2.
 #[test]
-fn a_write_that_waited_in_a_stalled_daemon_is_judged_by_its_delivery() {
+fn a_write_that_waited_in_a_stalled_daemon_is_the_newer_one() {
     let faults = "stall:3:10.5:0 hang:1:2:4.5 kill:1:1:6.4 cut:2:8:6.9";
     let result = plans::steady(plans::THREE + 4, faults).play();
     assert_eq!(result.map(|it| it.excuse), Ok(Some(Excuse::NotStored)));

@@ -178,7 +178,7 @@ impl Round {
         let ledger = &cluster.around.ledger;
         let kept = database(&cluster, 0);
         let mut excuse = None;
-        if let Some([first, newer]) = ledger.fork(kept) {
+        if let Some([first, newer]) = ledger.fork(kept, &cluster.around.world.history) {
             // An excuse for the first write does not cover those that its group made afterwards.
             for older in ledger.missed_writes(first, newer, kept) {
                 let story =

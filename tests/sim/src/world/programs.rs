@@ -27,8 +27,7 @@ struct Connection {
     node: usize,
     life: u64,
     replies: VecDeque<Reply>,
-    /// With the times at which the daemon has written them.
-    events: VecDeque<(Instant, Event)>,
+    events: VecDeque<Event>,
 }
 
 impl World {
@@ -80,11 +79,6 @@ impl World {
 
     /// Reads the next event of a connection.
     pub fn read_event(&mut self, client: ClientId) -> Option<Event> {
-        self.read_timed_event(client).map(|(_, event)| event)
-    }
-
-    /// The same, with the time at which the daemon has written it.
-    pub(crate) fn read_timed_event(&mut self, client: ClientId) -> Option<(Instant, Event)> {
         self.programs
             .connections
             .get_mut(&client)?
@@ -147,10 +141,7 @@ impl World {
                 connections.get_mut(&client)?.replies.push_back(reply);
             }
             Effect::Notify { client, event } if is_program(client) => {
-                connections
-                    .get_mut(&client)?
-                    .events
-                    .push_back((self.now, event));
+                connections.get_mut(&client)?.events.push_back(event);
             }
             Effect::Disconnect { client, .. } if is_program(client) => {
                 connections.remove(&client);

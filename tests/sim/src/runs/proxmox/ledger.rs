@@ -1,11 +1,10 @@
 //! What the replicas have stored and acknowledged.
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::Instant;
+
+use crate::history::History;
 
 /// A write, such as a new directory or a lock.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -55,8 +54,8 @@ pub(super) struct Ledger {
     /// Each database is an earlier one and a write.
     steps: Vec<(Database, Write)>,
     positions: BTreeMap<(Database, Write), usize>,
-    /// The last multicast of each write, and when the first daemon delivered that.
-    deliveries: BTreeMap<Write, (Reverse<usize>, Instant)>,
+    /// The step of the history in which each write was multicast. pmxcfs may send one again.
+    pub(super) multicasts: BTreeMap<Write, u64>,
     /// The nodes that have stored each write when it was delivered.
     pub(super) stored: BTreeSet<(Write, usize)>,
     pub(super) acknowledged: Vec<Acknowledgement>,
@@ -70,13 +69,6 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
-    /// A daemon has delivered a write. pmxcfs may send one again, with a higher `multicast` number.
-    pub(super) fn note_delivery(&mut self, write: Write, multicast: usize, at: Instant) {
-        let delivery = (Reverse(multicast), at);
-        let known = self.deliveries.entry(write).or_insert(delivery);
-        *known = delivery.min(*known);
-    }
-
     /// A node stores a write. Returns its new database.
     pub(super) fn store(&mut self, node: usize, database: Database, write: Write) -> Database {
         self.stored.insert((write, node));
@@ -142,9 +134,12 @@ impl Ledger {
     }
 
     /// If `database` lacks an acknowledged write, returns where the history has forked: the first
-    /// such write, and the first acknowledged one on the other branch. The one that was delivered
-    /// earlier comes first: a write can wait in a stalled daemon, and its result in a hung pmxcfs.
-    pub(super) fn fork(&self, database: Database) -> Option<[&Acknowledgement; 2]> {
+    /// such write, and the first acknowledged one on the other branch. The older one comes first.
+    pub(super) fn fork(
+        &self,
+        database: Database,
+        history: &History,
+    ) -> Option<[&Acknowledgement; 2]> {
         let first = |is_chosen: &dyn Fn(&Write) -> bool| {
             let chosen = self.acknowledged.iter().filter(|it| is_chosen(&it.write));
             chosen.min_by_key(|it| it.database.version)
@@ -154,7 +149,17 @@ impl Ledger {
         let common = self.writes(lost.database);
         let rival = first(&|write| kept.contains(write) && !common.contains(write));
         let mut fork = [lost, rival.unwrap_or(lost)];
-        fork.sort_by_key(|it| self.deliveries[&it.write].1);
+        fork.sort_by_key(|it| self.sequenced(it.write, history));
         Some(fork)
+    }
+
+    /// The first step in which a write can have entered a ring. No other time gives the order of
+    /// writes: one can wait in a stalled daemon, and its delivery can wait for a hung pmxcfs.
+    fn sequenced(&self, write: Write, history: &History) -> Option<u64> {
+        let history = &history.rings;
+        let frames = history.rings.iter().flat_map(|ring| ring.numbered.values());
+        let own = frames.filter(|frame| history.lives[frame.by].node == write.node);
+        let steps = own.map(|frame| frame.step);
+        steps.filter(|step| *step >= self.multicasts[&write]).min()
     }
 }

@@ -158,11 +158,11 @@ impl Process {
         if !world.is_open(client) {
             self.close_group(world);
         }
-        let Some((written, Event::Cpg(event))) = world.read_timed_event(client) else {
+        let Some(Event::Cpg(event)) = world.read_event(client) else {
             return false;
         };
         if matches!(self.group, Membership::Joined(_)) {
-            self.on_event(client, written, event, around);
+            self.on_event(client, event, around);
         } else if matches!(event, cpg::Event::ConfigurationChange { .. }) {
             self.group = Membership::Left(client);
         }
@@ -182,13 +182,7 @@ impl Process {
         }
     }
 
-    fn on_event(
-        &mut self,
-        client: ClientId,
-        written: Instant,
-        event: cpg::Event,
-        around: &mut Surroundings,
-    ) {
+    fn on_event(&mut self, client: ClientId, event: cpg::Event, around: &mut Surroundings) {
         let Surroundings {
             world,
             ledger,
@@ -209,11 +203,7 @@ impl Process {
                 message: mut head,
                 ..
             } => {
-                let position = head.split_off(HEAD_BYTES).get_u32() as usize;
-                let message = messages[position];
-                if let Message::Write(write) = message {
-                    ledger.note_delivery(write, position, written);
-                }
+                let message = messages[head.split_off(HEAD_BYTES).get_u32() as usize];
                 assert_eq!(head, message.head()[..], "unchanged: {message:?}");
                 world.tell(|| format!("pmxcfs {} reads {message:?}", self.node));
                 self.replica
@@ -254,6 +244,10 @@ fn multicast(client: ClientId, message: Message, around: &mut Surroundings) {
     const AGREED: u32 = 2;
     let position = u32::try_from(around.messages.len()).expect("a run is short");
     around.messages.push(message);
+    if let Message::Write(write) = message {
+        let step = around.world.history.step();
+        around.ledger.multicasts.insert(write, step);
+    }
     let request = cpg::Request::Multicast {
         guarantee: AGREED,
         message: [&message.head()[..], &position.to_be_bytes()]
