@@ -19,7 +19,7 @@ pub const MODE: u32 = 0o644;
 /// If a file cannot be renamed or written.
 pub fn create(path: &Path, text: &str) -> io::Result<()> {
     for other in [NATIVE, CONF].map(|name| path.with_file_name(name)) {
-        allow_missing(fs::rename(&other, with_ending(&other, ".old")))?;
+        put_aside(&other)?;
     }
     durable::replace(path, text.as_bytes(), MODE)
 }
@@ -33,13 +33,19 @@ pub fn switch_to_conf(directory: &Path, text: &str) -> io::Result<()> {
     let [old, new] = [NATIVE, CONF].map(|name| directory.join(name));
     // The file may contain the cluster key.
     let mode = old.metadata()?.mode() & 0o777;
-    // A pointer must not replace the backup that it names.
-    if !read_text(&new).is_ok_and(|text| is_placeholder(&new, &text)) {
-        allow_missing(fs::rename(&new, with_ending(&new, ".old")))?;
-    }
+    put_aside(&new)?;
     durable::replace(&new, text.as_bytes(), mode)?;
     fs::rename(&old, with_ending(&old, ".old"))?;
     durable::sync_directory(&old)
+}
+
+/// Makes a file the backup. A placeholder does not replace an earlier backup, which it may name.
+fn put_aside(path: &Path) -> io::Result<()> {
+    let backup = with_ending(path, ".old");
+    if backup.exists() && read_text(path).is_ok_and(|text| is_placeholder(path, &text)) {
+        return fs::remove_file(path);
+    }
+    allow_missing(fs::rename(path, backup))
 }
 
 /// Whether a directory has no configuration, only comments in its place, or the sample that
@@ -56,6 +62,17 @@ pub fn is_vacant(directory: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_note_of_a_removed_node_does_not_replace_the_backup_that_it_names() {
+        let directory = tempfile::tempdir().unwrap();
+        let [file, backup] = [CONF, "corosync.conf.old"].map(|it| directory.path().join(it));
+        fs::write(&file, "# See corosync.conf.old.\n").unwrap();
+        fs::write(&backup, "totem {\n}\n").unwrap();
+        create(&directory.path().join(NATIVE), "[totem]\n").unwrap();
+        assert_eq!(fs::read_to_string(backup).unwrap(), "totem {\n}\n");
+        assert!(!file.exists());
+    }
 
     #[test]
     fn the_sample_cluster_counts_as_none_until_it_has_a_real_address_or_name() {
