@@ -42,7 +42,7 @@ pub use host_lookup::Host;
 pub use loader::{
     conflicting_file, find, load, load_for_reload, next_file, parse, parse_on, text_of,
 };
-pub use neighbour::{CONF, NATIVE, cluster_text};
+pub use neighbour::{CONF, NATIVE, cluster_text, stray};
 pub use parser::{document::FILE_BYTES_MAX, file::text_from};
 pub use settings::{
     ClusterSettings, Config, ExecutiveConfig, FileChoice, IpcSettings, IpcTransport, LogLevel,

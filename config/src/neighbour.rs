@@ -24,7 +24,7 @@ pub const CONF: &str = "corosync.conf";
 /// to do. `None` for any other file.
 ///
 /// A typical one comes from `cat >>corosync.toml` on a node that has the other format.
-pub(crate) fn stray(path: &Path) -> Option<String> {
+pub fn stray(path: &Path) -> Option<String> {
     if path.file_name()? != NATIVE {
         return None;
     }
@@ -40,6 +40,11 @@ pub(crate) fn stray(path: &Path) -> Option<String> {
     {
         let name = quoted(&hidden.cluster_name.value);
         format!("this may be a stray file: it hides the corosync.conf of the cluster {name}")
+    } else if own.version.is_given() && own.version.value < hidden.version.value {
+        let version = hidden.version.value;
+        format!(
+            "this may be a stray file: it hides a corosync.conf with the later version {version}"
+        )
     } else {
         return None;
     };
@@ -66,6 +71,7 @@ pub(crate) fn is_placeholder(path: &Path, text: &str) -> bool {
 /// Which cluster a text describes, as far as its errors allow to tell.
 struct Summary {
     cluster_name: Setting<String>,
+    version: Setting<u64>,
     nodes: usize,
     addresses: Vec<String>,
 }
@@ -82,6 +88,7 @@ impl Summary {
             .map(|(key, _, value)| value.to_conf(key));
         Self {
             cluster_name: document.once("totem").text("cluster_name"),
+            version: document.once("totem").integer("config_version"),
             nodes: nodes.len(),
             addresses: addresses.collect(),
         }

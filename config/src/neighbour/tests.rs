@@ -74,6 +74,18 @@ fn a_valid_file_of_another_cluster_starts_with_a_warning_that_doctor_shows() {
 }
 
 #[test]
+fn a_conversion_is_stray_once_corosync_conf_has_a_later_version() {
+    let version = |number| SHOP.replace("totem {", &format!("totem {{\nconfig_version: {number}"));
+    for (conf, toml, is_stray) in [(5, 4, true), (5, 5, false), (5, 6, false)] {
+        let files = directory(&version(conf), &as_toml(&version(toml)));
+        let warnings = format!("{:?}", load(&files.toml).unwrap().warnings);
+        assert_eq!(warnings.contains("stray"), is_stray, "{warnings}");
+        let next = next_file(&files.conf, FileChoice::Found);
+        assert_eq!(next.is_none(), is_stray);
+    }
+}
+
+#[test]
 fn a_converted_file_with_a_mistake_is_not_called_stray() {
     for (right, wrong) in [
         ("nodeid = 1", "nodeid = one"),

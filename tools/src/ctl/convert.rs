@@ -34,7 +34,8 @@ pub(crate) struct Convert {
     pointer: bool,
 
     /// Replace the node's corosync.toml by a corosync.conf, which pcs and crmsh need. Former files
-    /// are kept with the suffix .old. FILE selects another directory than /etc/corosync.
+    /// are kept with the suffix .old. FILE, or a directory in its place, selects another node
+    /// than that of /etc/corosync.
     #[arg(long, conflicts_with = "output")]
     switch_to_conf: bool,
 }
@@ -49,10 +50,7 @@ const SEE_SWITCH: &str = "see --switch-to-conf in `corosyncctl convert --help`";
 pub(crate) fn run(options: &Convert, as_json: bool) -> Result<Exit, Failure> {
     let file = options.file.clone().unwrap_or_else(default_file);
     if options.switch_to_conf {
-        return switch(
-            path::absolute(file)?.parent().unwrap_or(Path::new("/")),
-            as_json,
-        );
+        return switch(&directory_of(&file)?, as_json);
     }
     let text = read(&file)?;
     let from_toml = is_toml(&file, &text);
@@ -140,6 +138,19 @@ fn check_output(
     Ok(())
 }
 
+fn directory_of(file: &Path) -> Result<PathBuf, Failure> {
+    let mut path = path::absolute(file)?;
+    if path.ends_with(NATIVE) || path.ends_with(CONF) {
+        path.pop();
+    } else if !path.is_dir() {
+        return Err(refused(format_args!(
+            "{} is neither a directory nor its {NATIVE}",
+            file.display()
+        )));
+    }
+    Ok(path)
+}
+
 /// Makes `corosync.conf` the file of the next start.
 fn switch(directory: &Path, as_json: bool) -> Result<Exit, Failure> {
     let old = config::find(directory);
@@ -157,6 +168,9 @@ fn switch(directory: &Path, as_json: bool) -> Result<Exit, Failure> {
     }
     if proxmox::is_installed() && directory == Path::new(DIRECTORY) {
         return Err(refused(ONLY_CONF));
+    }
+    if let Some(stray) = config::stray(&old) {
+        return Err(refused(format_args!("{}: {stray}", old.display())));
     }
     let conversion = match to_conf(&config.text, &old.to_string_lossy()) {
         Ok(conversion) => conversion,

@@ -567,6 +567,18 @@ fn a_node_switches_to_corosync_conf_once_and_never_from_a_stray_file() {
     let (code, _, said) = switch();
     assert!(code == 8 && said.contains("stray file"), "{said}");
     assert_eq!(read("corosync.conf"), converted);
+
+    let elsewhere = toml.replace("[totem]", "[totem]\ncluster_name = \"other\"");
+    fs::write(path("corosync.toml"), elsewhere).expect("the directory is ours");
+    let (code, _, said) = switch();
+    assert!(code == 8 && said.contains("stray file"), "{said}");
+
+    fs::create_dir(path("node")).expect("the directory is ours");
+    fs::write(path("node/corosync.toml"), toml).expect("the directory is ours");
+    let switch = |name| convert_in(directory.path(), &[name, "--switch-to-conf"]).0;
+    assert_eq!([switch("./missing"), switch("./node")], [8, 0]);
+    assert_eq!(read("node/corosync.toml.old"), toml);
+    assert_eq!(read("corosync.conf"), converted);
 }
 
 /// A file of the simulated cluster, and the daemon that names it.
