@@ -46,7 +46,7 @@ pub enum InvitationError {
     /// It is incomplete or mistyped.
     #[error(
         "this invitation is incomplete or has a mistake: copy the whole line that `corosyncctl \
-         arbiter add` has printed"
+         arbiter add` has printed, or with --json its field `invitation`"
     )]
     Damaged,
     /// It comes from `corosyncctl node add`.

@@ -84,7 +84,7 @@ pub enum InvitationError {
     /// It is incomplete or mistyped.
     #[error(
         "this invitation is incomplete or has a mistake: copy the whole line that `corosyncctl \
-         node add` has printed"
+         node add` has printed, or with --json its field `invitation`"
     )]
     Damaged,
     /// It was created by a later version.

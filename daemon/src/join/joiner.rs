@@ -60,8 +60,8 @@ enum JoinError {
     )]
     Occupied { directory: PathBuf, why: String },
     #[error(
-        "the cluster already has a running member with the invited name, and it is not this \
-         machine. Choose another name, or stop that member to replace it; {}",
+        "the cluster already has a running member with the invited name, but this machine does \
+         not have its files. Choose another name, or stop that member to replace it; {}",
         Remedy::InviteAgain
     )]
     NameTaken,

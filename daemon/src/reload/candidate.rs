@@ -8,6 +8,7 @@ use std::{fmt::Display, io, path::Path, sync::Arc};
 use bytes::Bytes;
 use config::{
     Config, Delta, Diagnostics, Severity,
+    convert::is_toml,
     edit::{ConfigText, EditError},
     sbd::Sbd,
 };
@@ -110,6 +111,9 @@ fn next_config(running: &Config) -> Result<Config, Checked> {
     }
 }
 
+const OTHER_FORMAT: &str = "the new configuration has the other format, and all nodes need the \
+    same one; see \"Change the file format\" in /usr/share/doc/corosync-rs/operations.md";
+
 /// Reads the text of another node, and this node's file.
 pub(super) fn parse(
     running: &Config,
@@ -123,6 +127,9 @@ pub(super) fn parse(
     let text = std::str::from_utf8(text)
         .map_err(|_| refusal(path, ["the new configuration is not UTF-8"]))?;
     let mut text = ConfigText::new(text, path).map_err(|error| match error {
+        EditError::Syntax(_) if is_toml(Path::new(""), text) != is_toml(path, text) => {
+            refusal(path, [OTHER_FORMAT])
+        }
         EditError::Syntax(found) => problems(found),
         error => refusal(path, [error]),
     })?;

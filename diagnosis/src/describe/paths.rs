@@ -8,6 +8,7 @@ use crate::{
     problem::{Measure, Problem},
     symptom::{Detail, Symptom},
     timeline::Timeline,
+    words::guide,
 };
 
 /// Sets the text and the advice of the group's problem.
@@ -119,7 +120,12 @@ fn advise(timeline: &Timeline<'_>, group: &Group<'_>, problem: &mut Problem) {
         _ => None,
     };
     if let Detail::Rejected(cause) = group.detail() {
-        problem.check(format!("compare {} on both sides", what_differs(cause)));
+        let mut check = format!("compare {} on both sides", what_differs(cause));
+        if cause == RejectCause::OtherAddress {
+            check += "; if that address is to stay, ";
+            check += &guide("Change a node's address", "operations");
+        }
+        problem.check(check);
         let is_key = matches!(cause, RejectCause::OtherKey | RejectCause::FormerKey);
         problem.propose(is_key.then_some(Remedy::CopyKeyFile));
         return;

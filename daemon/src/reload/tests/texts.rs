@@ -94,6 +94,14 @@ fn a_new_text_is_adapted_stored_and_put_in_place_and_the_old_one_stays_beside_it
 }
 
 #[test]
+fn a_text_in_the_other_format_is_named_as_such_and_not_as_a_fault_of_this_file() {
+    let mut node = Node::new();
+    let refusal = node.store(&conf(3)).expect_err("this node has TOML");
+    assert!(refusal.contains("has the other format"), "{refusal}");
+    assert_eq!(refusal.lines().count(), 1, "{refusal}");
+}
+
+#[test]
 fn a_link_stays_one_and_a_target_that_was_replaced_is_no_failure() {
     let mut node = Node::new();
     fs::create_dir(node.path("shared")).unwrap();

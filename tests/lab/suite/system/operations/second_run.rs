@@ -55,7 +55,7 @@ fn a_node_is_added_and_removed_twice() {
         "at 10.77.0.4, not at 10.77.0.9",
     );
     let empty = sandbox::root().join("empty");
-    join(&cluster, 3, &empty, &second, "--force").fails(1, "conflict", "it is not this machine");
+    join(&cluster, 3, &empty, &second, "--force").fails(1, "conflict", "does not have its files");
     let other = ctl(&cluster, "node add node5").is("applied");
     join(&cluster, 4, &own, &other, "").fails(1, "conflict", "this machine is \"node4\"");
     join(&cluster, 4, &own, &Value::Null, "").fails(1, "invalid_invitation", "incomplete");
