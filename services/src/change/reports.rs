@@ -253,7 +253,15 @@ impl MemberReports {
         if has_vote || !votes.is_quorate() {
             return false;
         }
+        // Nodes that were off during a force can return with a file that has removed this node.
+        // Config sync replaces that with this node's.
+        let own = &self.own.file;
+        let is_outranked = |file: &InstalledFile| {
+            own.agreement
+                .is_some_and(|it| file.yields_to(own.version, it))
+        };
         self.files()
+            .filter(|file| !is_outranked(file))
             .filter_map(|file| self.installed_except(Goal::File(file.distribution()?)))
             .any(|removed| removed.contains(&self.me))
     }

@@ -337,6 +337,33 @@ pub(crate) fn an_edit_that_is_taken_back_applies_once_its_machines_are_stopped()
     assert_eq!(stopped, 3, "{tally}");
 }
 
+/// Node 1 is removed while it is isolated, but the others lose quorum before that is decided. They
+/// are switched off, node 1 is forced, and node 3 returns with the file that lacks it.
+pub(crate) fn a_file_from_before_a_force_does_not_retire_the_forced_node() {
+    // Its reload of the forced file races with the change of the voters.
+    for disk_ms in [1, 2, 3, 5, 10, 30] {
+        let mut plan = Plan::of(
+            3,
+            &[
+                (268, fault(0, Fault::Isolation, 19_773)),
+                (10_366, change(2, Change::Add(1))),
+                (10_369, fault(2, Fault::FullVar, 38_882)),
+                (11_027, change(1, Change::Remove(0))),
+                (11_370, Step::Lose(1)),
+                (24_895, Step::Run(1, Command::Reload)),
+                (69_228, Step::Force(0, ForceBy::Removal)),
+            ],
+        );
+        (plan.file.version, plan.file.token_tenths) = (0, 0);
+        plan.file.tie = Tie::Lowest;
+        plan.disk_max = Duration::from_millis(disk_ms);
+        let tally = plan_holds(&plan);
+        assert_eq!(tally.of("node remove --force", "applied"), 1, "{tally}");
+        let returned = tally.of("finished at the end", "a machine switched on after force");
+        assert!(returned > 0, "{tally}");
+    }
+}
+
 /// Node 1 is removed and added again, but starts with an edit that lists two further machines. They
 /// learn the voters from it, and keep it in their ring while nodes 2 and 3 have quorum.
 pub(crate) fn a_node_returns_once_the_strangers_in_its_ring_are_stopped() {
