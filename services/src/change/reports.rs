@@ -257,8 +257,10 @@ impl MemberReports {
         // Config sync replaces that with this node's.
         let own = &self.own.file;
         let is_outranked = |file: &InstalledFile| {
-            own.agreement
-                .is_some_and(|it| file.yields_to(own.version, it))
+            let agreements = own.agreement.zip(file.agreement);
+            agreements.is_some_and(|(ours, theirs)| {
+                ours.forced > theirs.forced && file.yields_to(own.version, ours)
+            })
         };
         self.files()
             .filter(|file| !is_outranked(file))

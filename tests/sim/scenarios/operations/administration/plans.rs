@@ -364,6 +364,31 @@ pub(crate) fn a_file_from_before_a_force_does_not_retire_the_forced_node() {
     }
 }
 
+/// The edit has kept the version of a command's file. If node 3 stayed because its own file ranks
+/// higher, it would retire at the next edit, which may list it again.
+pub(crate) fn a_node_retires_when_the_edit_that_has_added_it_is_taken_back() {
+    let edit = HandEdit {
+        change: Change::Add(2),
+        raises_version: false,
+        copies: u8::MAX,
+        then: Then::Restart,
+    };
+    for disk_ms in [1, 2, 3, 5, 10, 30] {
+        let mut plan = Plan::of(
+            1,
+            &[
+                (261, change(0, Change::LastManStanding)),
+                (6175, Step::Edit(0, edit)),
+                (9639, Step::TakeBack(Then::Reload)),
+            ],
+        );
+        plan.file.last_man_standing = true;
+        plan.disk_max = Duration::from_millis(disk_ms);
+        let tally = plan_holds(&plan);
+        assert_eq!(tally.of("take an edit back", "reloaded"), 1, "{tally}");
+    }
+}
+
 /// Node 1 is removed and added again, but starts with an edit that lists two further machines. They
 /// learn the voters from it, and keep it in their ring while nodes 2 and 3 have quorum.
 pub(crate) fn a_node_returns_once_the_strangers_in_its_ring_are_stopped() {
