@@ -102,6 +102,11 @@ impl Site {
                 fs::write(off, "").expect("write a file");
             } else if off.exists() && !switch.exists() {
                 fs::remove_file(off).expect("remove a file");
+                // A container boots so fast that Pacemaker could start its resources on it again. A
+                // second fencing would need this thread, so the wait has a limit.
+                let other = self.nodes.iter().find(|other| **other != node);
+                let settle = "timeout 30 crm_resource --wait || true";
+                self.machines.run(*other.expect("it has fenced"), settle);
                 self.machines.power_on(&[node]);
                 // A machine's network namespace outlives it, and would keep a virtual IP.
                 let flush = "ip -4 address flush dev eth0 secondary";
