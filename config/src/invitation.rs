@@ -43,7 +43,7 @@ impl std::fmt::Debug for InvitationLine {
 ///
 /// The tag in the secret is a MAC of this under the cluster key. So a machine that has joined
 /// recognises its invitations without presenting them, which would change the node list or raise the
-/// alarm for a second use. Whoever lacks the key cannot tell the tag from random bytes.
+/// alarm for a second use. Without the key, the tag looks like random bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Invitee<'a> {
     /// Its name.
