@@ -42,6 +42,8 @@ tests! {
     a_node_returns_once_the_strangers_in_its_ring_are_stopped,
     a_force_that_a_reload_has_interrupted_works_when_it_is_repeated,
     nodes_that_were_listed_again_with_a_former_key_return_with_the_present_one,
+    an_interrupted_join_of_a_machine_with_a_former_key_works_when_it_is_repeated,
+    a_rotation_behind_a_reload_is_judged_by_the_reloaded_file,
     a_removal_that_is_stored_while_the_view_waits_is_followed_by_a_change,
     a_reload_that_favours_absent_nodes_keeps_quorum,
 }

@@ -482,6 +482,53 @@ pub(crate) fn nodes_that_were_listed_again_with_a_former_key_return_with_the_pre
     assert_eq!(copied, 1, "{tally}");
 }
 
+/// Node 3 is off while it is removed and the key is rotated. It runs again with its old files when it
+/// is added once more, and a partition keeps that command from reporting success.
+pub(crate) fn an_interrupted_join_of_a_machine_with_a_former_key_works_when_it_is_repeated() {
+    let repeated = (0..12).map(|step| {
+        let tally = holds(
+            3,
+            &[
+                (0, fault(2, Fault::PowerCut, 5000)),
+                (2000, change(0, Change::Remove(2))),
+                (4000, rotate(0)),
+                (
+                    8000,
+                    cut(Stage::Verdict, 1, 400 * step, Fault::Partition(1)),
+                ),
+                (8000, change(0, Change::Add(2))),
+            ],
+        );
+        tally.of("finished at the end", "an interrupted join repeated")
+    });
+    assert!(repeated.sum::<u64>() > 0, "no join was interrupted");
+}
+
+/// A file lists a node that is absent. The rotation is requested just after the reload that takes this
+/// edit back, so all nodes are present when its turn comes. Only the full disk of node 1 refuses it.
+pub(crate) fn a_rotation_behind_a_reload_is_judged_by_the_reloaded_file() {
+    let edit = HandEdit {
+        change: Change::Grow(0b1000),
+        raises_version: false,
+        copies: u8::MAX,
+        then: Then::Reload,
+    };
+    let mut plan = Plan::of(
+        3,
+        &[
+            (0, fault(0, Fault::FullEtc, 20_000)),
+            (1000, Step::Edit(1, edit)),
+            (1000, fault(3, Fault::Isolation, 20_000)),
+            (8000, Step::TakeBack(Then::Reload)),
+            (8000, rotate(1)),
+        ],
+    );
+    plan.disk_max = Duration::from_millis(30);
+    let tally = plan_holds(&plan);
+    assert_eq!(tally.of("take an edit back", "reloaded"), 1, "{tally}");
+    assert_eq!(tally.of("key rotate", "refused"), 1, "{tally}");
+}
+
 /// Node 1 cannot store the removal of node 2, so both meet again after a blackout. When node 2 has failed
 /// and the disk works, the files and votes are final. But the view still waits for the lease of node 2.
 pub(crate) fn a_removal_that_is_stored_while_the_view_waits_is_followed_by_a_change() {

@@ -314,17 +314,7 @@ impl Administrator {
             self.world.nodes()[on].life,
             self.world.machines.struck.len(),
         );
-        let members = self.members(on);
-        let has_absent = |file: ConfigFile| file.listed().any(|node| !members.contains(&node));
-        let lacks_nodes = members
-            .iter()
-            .all(|member| self.running(*member).is_some_and(has_absent));
-        let incomplete = self
-            .world
-            .history
-            .rings
-            .installed_last(on)
-            .filter(|_| lacks_nodes);
+        let incomplete = self.incomplete_ring(on);
         let needs_quorum = matches!(
             request,
             api::Command::ReplaceConfig { force: false, .. }
@@ -353,6 +343,17 @@ impl Administrator {
             joiner,
             cuts,
         });
+    }
+
+    /// The ring of this machine, if each member uses a file that lists an absent node.
+    fn incomplete_ring(&self, on: usize) -> Option<RingId> {
+        let members = self.members(on);
+        let has_absent = |file: ConfigFile| file.listed().any(|node| !members.contains(&node));
+        let lacks_nodes = members
+            .iter()
+            .all(|member| self.running(*member).is_some_and(has_absent));
+        let ring = self.world.history.rings.installed_last(on);
+        ring.filter(|_| lacks_nodes)
     }
 
     fn read_replies(&mut self) {
@@ -388,9 +389,11 @@ impl Administrator {
                     format!("{name} was not refused{}", self.describe()),
                 );
             }
+            // An earlier change in the same ring may have removed the absent nodes meanwhile.
+            let incomplete = self.incomplete_ring(on);
             self.issued[index]
                 .incomplete
-                .take_if(|ring| Some(*ring) != self.world.history.rings.installed_last(on));
+                .take_if(|ring| Some(*ring) != incomplete);
             self.tally
                 .count(name, &format!("{report:?}").to_lowercase());
             if self.world.machines.struck.len() > cuts {
@@ -400,6 +403,14 @@ impl Administrator {
                 self.join(on, joiner, file);
             }
         }
+    }
+
+    /// Whether the last command that has added this machine ended with an unknown outcome. The
+    /// machine then got no files, and still has those from before its removal, if any.
+    pub(super) fn has_unfinished_join(&self, machine: usize) -> bool {
+        let mut joins = self.issued.iter().filter(|it| it.joiner == Some(machine));
+        let last = joins.rfind(|it| it.report != Some(Report::Refused));
+        last.is_some_and(|it| it.report == Some(Report::Unknown))
     }
 
     /// `corosync join` on a new machine, which gets this file and the keys of the node `on`.

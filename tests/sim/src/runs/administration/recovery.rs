@@ -6,7 +6,8 @@
 //! - Machines that were switched off for force are switched on, one at a time. One that could have
 //!   quorum alone, or has a key that the forced nodes never got, is replaced.
 //! - A listed machine without files joins. So does one whose file lists none of the members: it
-//!   cannot reach them.
+//!   cannot reach them. A join that was interrupted is repeated if the machine has a key from before
+//!   its removal.
 //! - If a file that was written by hand is not on all nodes yet, or was not reloaded, one file is
 //!   copied to all and reloaded. A file without a version counts as such: no peer replaces it.
 //!   Daemons that this file lacks are stopped, because their files would block the reload.
@@ -133,6 +134,11 @@ impl Administrator {
             let lacks_all = |own: ConfigFile| members.iter().all(|member| !own.lists(*member));
             !members.contains(machine) && self.running(*machine).is_some_and(lacks_all)
         };
+        let is_locked_out = |machine: &usize| {
+            self.has_unfinished_join(*machine)
+                && !self.is_blank(*machine)
+                && self.has_unknown_key(*machine, on)
+        };
         let needs_force = if leader.is_some() {
             self.has_lost_half(on)
         } else {
@@ -155,6 +161,13 @@ impl Administrator {
         } else if let Some(machine) = file.listed().find(is_stranger).filter(|_| leader.is_some()) {
             self.wipe(machine);
             "a machine replaced that knew no member"
+        } else if let Some(machine) = file
+            .listed()
+            .find(is_locked_out)
+            .filter(|_| leader.is_some())
+        {
+            self.wipe(machine);
+            "an interrupted join repeated"
         } else if let Some(machine) = self.obstructing(on).filter(|_| leader.is_some()) {
             self.stop_for_good(machine);
             "a removed machine stopped"
