@@ -137,6 +137,21 @@ fn corosync_qdevice_lets_a_pair_write_in_turn() {
     assert_eq!(result.map(|it| it.excuse), Ok(Some(Excuse::QuorumInTurn)));
 }
 
+/// The pair merges before corosync-qdevice has voted, and node 1 keeps quorum. It stalls before its hung
+/// pmxcfs has read of that turn, and node 2 gets the next one.
+#[test]
+fn only_corosync_qdevice_gives_a_turn_after_one_that_pmxcfs_has_yet_to_read() {
+    let faults = "isolate:1:1.419:0 hang:1:1.035:0.872 stall:1:14.52:1.842";
+    let excuses = |cluster: u64| {
+        BTreeSet::from_iter((0..10).filter_map(|time| {
+            let round = plans::steady(cluster + 32 * time, faults);
+            round.play().expect("within the stated limit").excuse
+        }))
+    };
+    assert_eq!(excuses(plans::QDEVICE + 4), [Excuse::QuorumInTurn].into());
+    assert_eq!(excuses(plans::PAIR + 4), [].into());
+}
+
 const TURNS_BY_REBOOTS: &str = "power:2:30:0 power:1:40:15";
 
 #[test]

@@ -208,12 +208,13 @@ impl Round {
         if self.has_single_fault() {
             return None;
         }
-        if self.has_qdevice() && fork.is_of_turns() {
+        // A member that runs is at most a few events behind the writer.
+        let lag = 20 * self.event_time_max;
+        if self.has_qdevice() && fork.is_of_turns(lag) {
             return Some(Excuse::QuorumInTurn);
         }
         let have_failed_writes_won = fork.ledger.have_failed_writes_won(kept);
-        // A member that runs is at most a few events behind the writer.
-        fork.excuse_of_members(20 * self.event_time_max)
+        fork.excuse_of_members(lag)
             .or(have_failed_writes_won.then_some(Excuse::FailedWritesWon))
     }
 

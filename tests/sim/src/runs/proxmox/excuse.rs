@@ -42,8 +42,8 @@ pub(super) struct Fork<'a> {
 
 impl Fork<'_> {
     /// Whether one half had quorum after the older write was sent, and the other half got it next,
-    /// before the newer write.
-    pub(super) fn is_of_turns(&self) -> bool {
+    /// before the newer write. A pmxcfs that runs reads its events within `lag`.
+    pub(super) fn is_of_turns(&self, lag: Duration) -> bool {
         let is_handover = |first: &Turn, second: &Turn| {
             first.half.iter().all(|node| !second.half.contains(node))
                 && (first.half == self.older.group || second.half == self.newer.group)
@@ -51,7 +51,20 @@ impl Fork<'_> {
                 && second.since <= self.completed()
         };
         let turns = &self.ledger.turns;
-        (0..turns.len()).any(|at| turns[..at].iter().any(|it| is_handover(it, &turns[at])))
+        // A turn is dated by its pmxcfs. One that hung reads of it late, even after the next turn,
+        // together with the writes that it has begun with.
+        let is_read_late = |first: &Turn| {
+            first.half.contains(&self.older.write.node)
+                && first
+                    .half
+                    .iter()
+                    .all(|node| !self.newer.group.contains(node))
+                && (self.older.at..=self.older.at + lag).contains(&first.since)
+                && turns.iter().any(|second| second.half == self.newer.group)
+                && self.newer.at < self.older.at
+        };
+        turns.iter().any(is_read_late)
+            || (0..turns.len()).any(|at| turns[..at].iter().any(|it| is_handover(it, &turns[at])))
     }
 
     /// Why no member of the newer group had stored the older write. One that runs is at most `lag`
@@ -131,7 +144,7 @@ mod tests {
                 ledger.note_turn(&[node], at(since));
                 ledger.note_turn(&[node], at(until));
             }
-            judge(&[0], &ledger, |fork| fork.is_of_turns())
+            judge(&[0], &ledger, |fork| fork.is_of_turns(Duration::ZERO))
         };
         assert!(is_of_turns(&[(0, 5, 15), (1, 25, 35)]));
         assert!(!is_of_turns(&[(0, 5, 15)]));
