@@ -8,8 +8,8 @@ use std::{
 use api::Remedy;
 
 use crate::{
-    Basis, Obstacle, Reason, Tally, VoteReport, VoteState, VoterSet, WaitForAll, desired,
-    obstacle::list, overrides,
+    Basis, Obstacle, Reason, Tally, VoteReport, VoteState, VoterSet, desired, obstacle::list,
+    overrides,
 };
 
 /// Why the members wait for quorum, or why the votes of `file`, which is that of a member, are not
@@ -27,6 +27,7 @@ pub fn waiting(state: &VoteState, file: &VoterSet) -> Option<Obstacle> {
     match state.verdict().reason {
         Reason::Bootstrap { .. } => return Some(Obstacle::Bootstrap),
         Reason::JustStarted => return Some(Obstacle::JustStarted),
+        Reason::WaitingForAll { .. } if is_expected() => return Some(Obstacle::WaitsForAll),
         // An administrator who knows corosync expects quorum here, and needs to be told what to do.
         _ if !is_quorate && is_expected() => return Some(Obstacle::NoQuorum),
         _ => {}
@@ -69,13 +70,10 @@ fn members_where(state: &VoteState, is_so: impl Fn(&VoteReport) -> bool) -> Vec<
     members.map(|member| member.node).collect()
 }
 
-/// Whether corosync would give the members quorum with this file.
+/// Whether corosync could give the members quorum with this file. Its `wait_for_all` does not count:
+/// a reload does not turn that on, and the vote of a quorum device can end the wait.
 fn corosync_has_quorum(tally: &Tally<'_>, file: &VoterSet) -> bool {
     let members = &tally.members;
-    let waits = |member: &VoteReport| member.desired.wait_for_all == WaitForAll::Always;
-    if members.iter().all(waits) && !members.contains_all(file) {
-        return false;
-    }
     let ours = tally.verdict();
     // With `-v`, corosync expects more votes only when more are present.
     let has_given_votes = members.iter().any(|member| member.given_votes.is_some());
@@ -144,7 +142,8 @@ pub fn with_remedy(state: &VoteState, obstacle: &Obstacle) -> String {
     }
     let mut absent = absent_voters(&tally);
     // The nodes that are needed may be only in the files, and not among the stored voters.
-    if *obstacle == Obstacle::JustStarted || *obstacle == Obstacle::NoQuorum && absent.is_empty() {
+    let lacks_nodes = matches!(obstacle, Obstacle::NoQuorum | Obstacle::WaitsForAll);
+    if *obstacle == Obstacle::JustStarted || lacks_nodes && absent.is_empty() {
         absent = tally.members.absent_listed();
     }
     let name = |node: u32| match state.member(node) {

@@ -107,6 +107,7 @@ impl Coverage {
             Obstacle::NoQuorum => Branch::NoQuorum,
             Obstacle::Bootstrap => Branch::Bootstrap,
             Obstacle::JustStarted => Branch::JustStarted,
+            Obstacle::WaitsForAll => Branch::WaitingForAll,
             Obstacle::LosesQuorum { .. } => Branch::LosesQuorum,
             Obstacle::AbsentCouldHaveQuorum(_) => Branch::AbsentCouldHaveQuorum,
             Obstacle::TooFewStay => Branch::TooFewStay,

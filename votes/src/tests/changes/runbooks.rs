@@ -563,6 +563,13 @@ fn wait_for_all_waits_while_the_file_of_each_member_asks_for_it() {
     cluster.ring(&[1]);
     cluster.start(&[2], &waiting);
     assert!(!cluster.ring(&[1, 2]));
+    let advice = explain::with_remedy(cluster.state(), &Obstacle::WaitsForAll);
+    assert_eq!(cluster.waiting(), Some(Obstacle::WaitsForAll));
+    assert!(
+        advice.contains("node 3") && advice.contains("-e 2"),
+        "{advice}"
+    );
+    assert_eq!(cluster.send(&Change::Expected(2)), Ok(true));
 }
 
 #[test]

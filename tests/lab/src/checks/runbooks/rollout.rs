@@ -54,8 +54,6 @@ pub fn random_rollout(seed: u64) -> Script {
     let is_kept = |link: &u8| *link > 0 || new.moved.is_empty();
     let keeps_link =
         !new.has(Feature::OtherPort) && old.links.intersection(&new.links).any(is_kept);
-    // After a reload that adds `wait_for_all`, corosync does not wait, so it is no reference.
-    let adds_wait = new.has(Feature::WaitForAll) && !old.has(Feature::WaitForAll);
     for host in order {
         let at = letter(host);
         if !new.ids.contains_key(&host) {
@@ -66,7 +64,7 @@ pub fn random_rollout(seed: u64) -> Script {
         if old.ids.contains_key(&host) {
             if rng.u8(..100) < reloads_percent {
                 turn += &format!(", reload {at}");
-                if keeps_link && !adds_wait {
+                if keeps_link {
                     rounds.push(turn);
                     continue;
                 }
@@ -249,6 +247,25 @@ impl Rollout {
         !self.not_restarted.is_disjoint(members) && self.new.as_ref().is_some_and(is_lacking)
     }
 
+    /// The members of a ring of corosync, without new hosts that one of them does not list yet. Its
+    /// token passes through those, whereas our rings have only members that reach each other.
+    pub(super) fn without_strangers(&self, members: &Hosts, site: &Site) -> Hosts {
+        let is_new = |host| {
+            self.old
+                .as_ref()
+                .is_some_and(|it| !it.ids.contains_key(host))
+        };
+        let is_known = |host| {
+            members
+                .iter()
+                .all(|&it| site.file(it).ids.contains_key(host))
+        };
+        let admitted = members
+            .iter()
+            .filter(|host| !is_new(*host) || is_known(*host));
+        admitted.copied().collect()
+    }
+
     /// Notes that these hosts have quorum with our daemon.
     pub(super) fn record(&mut self, quorate: &Hosts) {
         self.just_started = &self.just_started - quorate;
@@ -298,6 +315,12 @@ fn votes(file: &File, members: &Hosts, has_device: bool) -> u32 {
 
 /// The rings that have formed in one cluster, and whether each has quorum.
 pub(super) type Rings = BTreeMap<Hosts, bool>;
+
+/// Whether the members have no quorum by any of their own files.
+pub(super) fn is_minority(members: &Hosts, site: &Site) -> bool {
+    let mut files = members.iter().map(|&host| site.file(host));
+    files.all(|file| !wins(file, members, file.has_device()))
+}
 
 /// The hosts that have quorum.
 pub(super) fn quorate(rings: &Rings) -> Hosts {
