@@ -4,8 +4,8 @@
 //! messages of the services. A release speaks its own version and the one before, so that a cluster
 //! can be upgraded node by node. Two nodes that have no version in common do not form a ring.
 //!
-//! `docs/internals/protocol.md`, section 11, explains when to raise the version, and how to extend
-//! the protocol without raising it.
+//! `docs/internals/protocol.md`, section 11, explains when to raise the version, and this crate's
+//! README how to extend the protocol without raising it.
 
 use std::fmt;
 
