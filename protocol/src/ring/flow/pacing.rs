@@ -4,11 +4,13 @@
 //!    [`BATCH_INTERVAL`], so that their messages share frames and visits.
 //! 2. **The token is held by the only member that sends**, because the next message probably comes
 //!    from there. It circulates after each message, because the sender gets that back only when all
-//!    members have it. During a stream it circulates once in [`HOLD_ROTATIONS`] rotation times, and
-//!    in an idle ring once in `token_hold`.
+//!    members have it. During a stream it is held for one rotation time, and in an idle ring for
+//!    `token_hold`.
 //! 3. **The token moves when another member needs it**: one that sends, lacks a frame, waits for a
 //!    stable frame, or has requested it. Distant members that take turns need it all the time,
-//!    because a request would take longer than the circulating token.
+//!    because a request would take longer than the circulating token. Such a member only keeps it for
+//!    [`ANSWER_MAX`] when its clients get their messages back, because their next ones would otherwise
+//!    just miss it.
 
 use std::time::Duration;
 
@@ -22,13 +24,13 @@ pub const BATCH_INTERVAL: Duration = Duration::from_micros(250);
 /// client may only wait for a CPU.
 const STREAM_GAP: Duration = Duration::from_millis(3);
 
-/// A sender that streams holds the token for this many rotation times, so four of five messages find
-/// it there.
-const HOLD_ROTATIONS: u32 = 4;
+/// A sender that streams holds the token for one rotation time, or this long. Its messages come back
+/// later by the hold, but more rotations would cost more packets than the messages do.
+const HOLD_MIN: Duration = Duration::from_millis(1);
 
-/// It may hold it this long in any case. More rotations would cost more packets than the messages
-/// do.
-const HOLD_MIN: Duration = Duration::from_millis(5);
+/// How long the token waits for the next message of a client that has just got its last one back. It
+/// is a quarter of [`HOP_DISTANT`], which bounds the cost if no client answers.
+const ANSWER_MAX: Duration = Duration::from_micros(250);
 
 /// Members are distant if a hop takes at least this long. Then a circulating token costs little CPU
 /// time.
@@ -49,6 +51,8 @@ pub(crate) struct Pacer {
     others_sent: bool,
     /// This node has sequenced frames in the current visit, or in the last one.
     has_sent: bool,
+    /// It has sequenced frames in the visit before that, so they come back now.
+    had_sent: bool,
     /// A message was queued since this node last sequenced frames.
     has_queued: bool,
     /// When the last message was queued.
@@ -99,6 +103,7 @@ impl Pacer {
             came_at: now,
             others_sent: false,
             has_sent: false,
+            had_sent: false,
             has_queued: false,
             queued_at: now,
             streams_until: now,
@@ -129,16 +134,19 @@ impl Pacer {
             members,
             hold,
         } = *situation;
-        let take_turns = self.turn_visits > 0 && rotation >= HOP_DISTANT * members;
+        let is_distant = rotation >= HOP_DISTANT * members;
+        let take_turns = self.turn_visits > 0 && is_distant;
         let is_only_sender = self.sent_last(seq) && !self.others_sent && !take_turns;
-        if is_wanted || !is_only_sender {
+        let answered_by = self.came_at + ANSWER_MAX;
+        if is_distant && self.had_sent && !self.has_sent && now < answered_by {
+            answered_by
+        } else if is_wanted || !is_only_sender {
             now
         } else if self.has_sent {
             // A client that has stopped sending may wait for its messages, which need a rotation.
             let silent = self.queued_at + rotation.max(BATCH_INTERVAL * 2);
             let stream_ends = silent.min(self.streams_until).max(now);
-            let longest = rotation.saturating_mul(HOLD_ROTATIONS).max(HOLD_MIN);
-            stream_ends.min(self.came_at + longest.min(hold))
+            stream_ends.min(self.came_at + rotation.max(HOLD_MIN).min(hold))
         } else if is_idle {
             self.came_at + hold
         } else {
@@ -191,7 +199,7 @@ impl Pacer {
     pub(crate) fn on_visit(&mut self, now: Instant, seq: Seq) {
         self.came_at = now;
         self.others_sent = seq > self.forwarded;
-        self.has_sent = false;
+        self.had_sent = std::mem::take(&mut self.has_sent);
         self.turn_visits = self.turn_visits.saturating_sub(1);
     }
 
@@ -287,7 +295,7 @@ mod tests {
 
     #[test]
     fn the_hold_during_a_stream_follows_the_rotation_time_within_its_bounds() {
-        let holds = [0, 3, 30, 80].map(|rotation| {
+        let holds = [0, 3, 30, 200].map(|rotation| {
             let situation = Situation {
                 rotation: ms(rotation),
                 ..QUIET
@@ -300,7 +308,7 @@ mod tests {
             }
             now.since(NOW)
         });
-        assert_eq!(holds, [5, 12, 120, 180].map(ms));
+        assert_eq!(holds, [1, 3, 30, 180].map(ms));
         assert_eq!(
             sender(1, 2).forwards_at(
                 NOW,
@@ -322,12 +330,41 @@ mod tests {
             is_idle: true,
             ..QUIET
         };
+        let later = NOW + ANSWER_MAX;
         for _ in 0..TURN_ROTATIONS {
-            assert_eq!(pacer.forwards_at(NOW, &distant), NOW);
+            assert_eq!(pacer.forwards_at(later, &distant), later);
             pacer.on_forwarded(Seq(8));
             pacer.on_visit(NOW, Seq(8));
         }
         assert_eq!(pacer.forwards_at(NOW, &distant), NOW + QUIET.hold);
+    }
+
+    #[test]
+    fn a_distant_member_keeps_the_token_for_the_answer_to_a_returned_message() {
+        let near = Situation {
+            seq: Seq(9),
+            is_wanted: true,
+            ..QUIET
+        };
+        let distant = Situation {
+            rotation: ms(3),
+            ..near
+        };
+        let mut pacer = sender(2, 1);
+        pacer.on_forwarded(Seq(8));
+        pacer.on_frame(Seq(9), node(2));
+        pacer.on_visit(NOW, Seq(9));
+        assert_eq!(pacer.forwards_at(NOW, &near), NOW);
+        assert_eq!(pacer.forwards_at(NOW, &distant), NOW + ANSWER_MAX);
+        pacer.on_queued(NOW);
+        pacer.on_sequenced(Seq(10));
+        assert_eq!(pacer.forwards_at(NOW, &distant), NOW);
+        // Only the visit after one that has sent waits.
+        for wait in [ANSWER_MAX, Duration::ZERO] {
+            pacer.on_forwarded(Seq(10));
+            pacer.on_visit(NOW, Seq(10));
+            assert_eq!(pacer.forwards_at(NOW, &distant), NOW + wait);
+        }
     }
 
     #[test]

@@ -131,6 +131,6 @@ fn a_stream_delays_another_program_of_its_node_by_at_most_one_token_hold() {
     let longest = converse(&mut rings, 300, 100, |rings, _| {
         _ = rings.send(1, 4_000, Guarantee::Agreed);
     });
-    assert!(longest <= ms(5) + HOP * 3 / 2 * 3 * 2, "{longest:?}");
+    assert!(longest <= ms(1) + HOP * 3 / 2 * 3 * 2, "{longest:?}");
     rings.finish();
 }

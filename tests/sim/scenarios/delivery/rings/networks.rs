@@ -116,6 +116,55 @@ fn a_member_that_sends_alone_soon_after_all_others_holds_the_token() {
 }
 
 #[test]
+fn distant_clients_that_wait_for_their_own_messages_send_one_in_each_rotation() {
+    for (nodes, delay) in [(2, ms(1)), (3, ms(1)), (3, ms(10)), (5, ms(3))] {
+        let mut rings = ring(nodes, delay, 0);
+        let send = |rings: &mut Rings, node| rings.send(node, 64, Guarantee::Agreed);
+        let mut last = Vec::from_iter((1..=nodes).map(|node| send(&mut rings, node)));
+        let (end, mut count) = (rings.now() + 50 * nodes * delay, 0);
+        while rings.now() < end {
+            // A client needs this long at most for its answer.
+            rings.run_for(Duration::from_micros(100));
+            for (node, id) in (1..).zip(&mut last) {
+                if rings.monitor.delivered_at(node, *id).is_some() {
+                    *id = send(&mut rings, node);
+                    count += 1;
+                }
+            }
+        }
+        assert!(count >= 40 * nodes, "{nodes} nodes, {delay:?}: {count}");
+        rings.finish();
+    }
+}
+
+#[test]
+fn a_distant_stream_gets_its_messages_back_within_three_rotations() {
+    for (nodes, delay) in [(3, ms(1)), (3, ms(10)), (5, ms(3))] {
+        let mut rings = ring(nodes, delay, 0);
+        let mut sent = Vec::new();
+        for _ in 0..5_000 {
+            sent.push((rings.now(), rings.send(1, 64, Guarantee::Agreed)));
+            rings.run_for(Duration::from_micros(200));
+        }
+        rings.run_until_delivered(ms(2_000));
+        let wait = |&(at, id)| {
+            rings
+                .monitor
+                .delivered_at(1, id)
+                .expect("delivered")
+                .since(at)
+        };
+        let longest = sent[2_500..4_500].iter().map(wait).max().expect("some");
+        let rotation = nodes * (delay + HOP / 2);
+        assert!(
+            longest <= 3 * rotation,
+            "{nodes} nodes, {delay:?}: {longest:?}"
+        );
+        rings.finish();
+    }
+}
+
+#[test]
 fn distant_members_that_take_turns_wait_about_one_rotation() {
     for (nodes, per_second) in [(3, 3), (3, 50), (8, 3), (8, 50)] {
         let mut rings = ring(nodes, ms(10), 0);
