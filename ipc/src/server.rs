@@ -379,7 +379,7 @@ impl Server {
             .values()
             .map(|connection| connection.stats())
             .collect();
-        clients.sort_by_key(|figures| figures.client);
+        clients.sort_unstable_by_key(|figures| figures.client);
         ServerStats {
             clients,
             closed: self.closed,

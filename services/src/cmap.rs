@@ -36,7 +36,11 @@ pub(crate) use stats::NodeStats;
 pub use stats::SocketStats;
 
 use self::{
-    connection::Connection, map::JournalEntry, members::Members, stats::Stats, traffic::Traffic,
+    connection::Connection,
+    map::JournalEntry,
+    members::Members,
+    stats::{Scope, Stats, Tracked},
+    traffic::Traffic,
     trigger::Trigger,
 };
 use crate::node::{
@@ -52,6 +56,7 @@ use crate::node::{
 pub(crate) struct Cmap {
     map: Map,
     stats: Stats,
+    tracked_stats: Tracked,
     members: Members,
     traffic: Traffic,
     /// When the message counters were last written to cmap for clients that track them.
@@ -192,12 +197,40 @@ impl Cmap {
         unix_time: Duration,
         server: ServerStats,
     ) {
+        let has_changed = self.stats.connections_changed;
         self.stats.handle_host_stats(now, unix_time, server);
+        if self.stats_trackers().next().is_none() {
+            self.tracked_stats = Tracked::default();
+        } else if has_changed {
+            self.compare_stats(Scope::Objects);
+        }
     }
 
     /// Updates the statistics with the node's values at `now`.
     pub(crate) fn refresh(&mut self, now: Instant, node: &NodeStats<'_>) {
         self.stats.refresh(now, node);
+        if self.refresh_due().is_some_and(|at| at <= now) {
+            self.compare_stats(Scope::Values(now));
+        }
+    }
+
+    /// Queues the changes of the statistics that clients track.
+    fn compare_stats(&mut self, scope: Scope) {
+        let mut tracked = std::mem::take(&mut self.tracked_stats);
+        let trackers: Vec<_> = self.stats_trackers().collect();
+        let wanted = |prefix: &str| trackers.iter().any(|it| it.tracks(prefix));
+        let changes = tracked.compare(&self.stats, scope, wanted);
+        self.tracked_stats = tracked;
+        self.changes
+            .extend(changes.into_iter().map(|change| (MapId::Stats, change)));
+    }
+
+    /// The connections that track statistics.
+    fn stats_trackers(&self) -> impl Iterator<Item = &Connection> {
+        let clients = self.stats.clients.iter();
+        clients
+            .filter_map(|client| self.connections.get(client))
+            .filter(|connection| connection.is_tracking())
     }
 
     /// Records that the daemon was not scheduled for `delay`, until `now`.
@@ -233,12 +266,8 @@ impl Cmap {
 
     /// Due at once (`Instant::ZERO`) if connections have changed and a client tracks them.
     fn connections_due(&self) -> Option<Instant> {
-        let tracks = |client: &ClientId| {
-            self.connections
-                .get(client)
-                .is_some_and(|connection| connection.tracks("stats.ipcs."))
-        };
-        (self.stats.connections_changed && self.stats.clients.iter().any(tracks))
+        let tracks = |connection: &Connection| connection.tracks("stats.ipcs.");
+        (self.stats.connections_changed && self.stats_trackers().any(tracks))
             .then_some(Instant::ZERO)
     }
 
@@ -260,16 +289,8 @@ impl Cmap {
 
     /// When to refresh the statistics next. `None`: no client tracks them, so only reads do that.
     fn refresh_due(&self) -> Option<Instant> {
-        let tracks = |client: &ClientId| {
-            self.connections
-                .get(client)
-                .is_some_and(Connection::is_tracking)
-        };
-        self.stats
-            .clients
-            .iter()
-            .any(tracks)
-            .then(|| self.stats.tracked_until())
+        let tracker = self.stats_trackers().next();
+        tracker.map(|_| self.tracked_stats.due())
     }
 
     /// The counters of ordered messages.
@@ -345,6 +366,14 @@ impl Cmap {
         if !matches!(request, Request::Set { .. } | Request::Delete { .. }) {
             self.traffic.write(&mut self.map);
         }
+        // A new tracking must not report what has happened before it.
+        if matches!(request, Request::TrackAdd { .. })
+            && self.stats.clients.contains(&client)
+            && self.tracked_stats.is_stale(now)
+        {
+            self.compare_stats(Scope::Values(now));
+            self.publish(out);
+        }
         let requested = self.requested(&request);
         let is_about_trackings = matches!(
             request,
@@ -368,19 +397,14 @@ impl Cmap {
     /// Notifies clients of the changes since the last call, and collects the triggered actions. If
     /// that takes more than [`EFFECTS_MAX`] effects, the next call continues.
     pub(crate) fn publish(&mut self, out: &mut Outbox) {
-        for (id, map) in [
-            (MapId::Icmap, &mut self.map),
-            (MapId::Stats, &mut self.stats.map),
-        ] {
-            for record in map.take_journal() {
-                // A reload may change many `uidgid` keys, and one `Authorise` covers them all.
-                if let Some(trigger) =
-                    trigger::of(&record).filter(|trigger| !self.triggers.contains(trigger))
-                {
-                    self.triggers.push_back(trigger);
-                }
-                self.changes.push_back((id, record));
+        for record in self.map.take_journal() {
+            // A reload may change many `uidgid` keys, and one `Authorise` covers them all.
+            if let Some(trigger) =
+                trigger::of(&record).filter(|trigger| !self.triggers.contains(trigger))
+            {
+                self.triggers.push_back(trigger);
             }
+            self.changes.push_back((MapId::Icmap, record));
         }
         while out.len() < EFFECTS_MAX
             && let Some((id, record)) = self.changes.pop_front()
@@ -433,10 +457,7 @@ impl Cmap {
             return Reply::Set(CsError::BadHandle);
         };
         let id = connection.map;
-        let map = match id {
-            MapId::Icmap => &mut self.map,
-            MapId::Stats => &mut self.stats.map,
-        };
+        let map = &mut self.map;
         match request {
             Request::Set { key, value } => {
                 let result = match id {
@@ -459,7 +480,13 @@ impl Cmap {
             }
             Request::Delete { .. } if id == MapId::Stats => Reply::Delete(CsError::Access),
             Request::Delete { key } => Reply::Delete(code(delete(map, &key))),
-            Request::Get { key, room } => Reply::Get(get(map, &key, room)),
+            Request::Get { key, room } => {
+                let value = key.as_str().and_then(|key| match id {
+                    MapId::Icmap => map.get(key).cloned(),
+                    MapId::Stats => self.stats.get(key),
+                });
+                Reply::Get(get(value, room))
+            }
             Request::AdjustInt { .. } if id == MapId::Stats => Reply::AdjustInt(CsError::Access),
             Request::AdjustInt { key, step } => Reply::AdjustInt(code(adjust(map, &key, step))),
             Request::IterInit { prefix } => {
@@ -467,12 +494,21 @@ impl Cmap {
                 Reply::IterInit(connection.start_iteration(self.handles, &prefix))
             }
             Request::IterNext { handle } => {
-                let entry = |(key, value): (&Key, &Value)| Entry {
-                    key: key.clone(),
+                let entry = |key, value: &Value| Entry {
+                    key,
                     kind: value.kind(),
                     bytes: value.bytes() as u64,
                 };
-                Reply::IterNext(connection.step(handle, map).map(entry))
+                Reply::IterNext(connection.step(handle, |prefix, after| match id {
+                    MapId::Icmap => {
+                        let (key, value) = map.next(prefix, after)?;
+                        Some(entry(key.clone(), value))
+                    }
+                    MapId::Stats => {
+                        let (key, value) = self.stats.next(prefix, after)?;
+                        Some(entry(key, &value))
+                    }
+                }))
             }
             Request::IterFinalize { handle } => {
                 Reply::IterFinalize(code(connection.end_iteration(handle)))
@@ -550,15 +586,15 @@ fn find<'a>(map: &'a Map, name: &Name) -> Result<&'a Value, CsError> {
 
 /// Handles `cmap_get`. `room` is the size of the client's buffer in bytes. With 0, the client asks
 /// only for the type and size.
-fn get(map: &Map, name: &Name, room: u64) -> Result<Found, CsError> {
-    let value = find(map, name)?;
+fn get(value: Option<Value>, room: u64) -> Result<Found, CsError> {
+    let value = value.ok_or(CsError::NotExist)?;
     match (room, value.bytes() as u64) {
         (0, bytes) => Ok(Found::Size {
             kind: value.kind(),
             bytes,
         }),
         (room, bytes) if room < bytes => Err(CsError::InvalidParam),
-        _ => Ok(Found::Value(value.clone())),
+        _ => Ok(Found::Value(value)),
     }
 }
 

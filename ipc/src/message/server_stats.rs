@@ -1,7 +1,7 @@
 //! The server's statistics of its clients. They are plain values, so that a service can publish
 //! them.
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 use super::{ClientId, Service};
 
@@ -9,12 +9,12 @@ use super::{ClientId, Service};
 /// bytes but printable ASCII. It is safe to print anywhere, also for programs that read it from
 /// cmap.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct ProcessName(String);
+pub struct ProcessName(Arc<str>);
 
 impl ProcessName {
     /// Escapes the name that the kernel reports.
     pub fn new(name: &[u8]) -> Self {
-        Self(name.escape_ascii().to_string())
+        Self(name.escape_ascii().to_string().into())
     }
 
     /// The escaped name. Empty if it is not known.

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use ipc::message::{
     CsError,
-    cmap::{Key, MapId, Name, Value, track},
+    cmap::{Entry, Key, MapId, Name, track},
 };
 
-use super::map::{JournalEntry, Map};
+use super::map::JournalEntry;
 
 /// A client's connection. Its iterations and trackings end with it.
 #[derive(Debug, Default)]
@@ -92,26 +92,26 @@ impl Connection {
         Ok(handle)
     }
 
-    /// The next key of an iteration.
+    /// The next key of an iteration. `find` returns the first one with a prefix after a key.
     ///
     /// # Errors
     /// `BadHandle`: there is no such iteration. `NoSections`: the iteration is at its end.
-    pub(super) fn step<'a>(
+    pub(super) fn step(
         &mut self,
         handle: u64,
-        map: &'a Map,
-    ) -> Result<(&'a Key, &'a Value), CsError> {
+        find: impl FnOnce(&str, Option<&Key>) -> Option<Entry>,
+    ) -> Result<Entry, CsError> {
         let iteration = self.iterations.get_mut(&handle).ok_or(CsError::BadHandle)?;
         let next = iteration
             .prefix
             .as_deref()
-            .and_then(|prefix| map.next(prefix, iteration.index.as_ref()));
-        let Some((key, value)) = next else {
+            .and_then(|prefix| find(prefix, iteration.index.as_ref()));
+        let Some(entry) = next else {
             iteration.prefix = None;
             return Err(CsError::NoSections);
         };
-        iteration.index = Some(key.clone());
-        Ok((key, value))
+        iteration.index = Some(entry.key.clone());
+        Ok(entry)
     }
 
     /// Ends an iteration.

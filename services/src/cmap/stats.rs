@@ -1,68 +1,69 @@
 //! The `stats` map: statistics of the ring, the links and the clients.
 //!
-//! They are refreshed when a client reads them, at most once in each [`REFRESH_INTERVAL`]. While a
-//! client tracks them, they are refreshed every [`TRACK_INTERVAL`]. Clients cannot set them, but
-//! can reset the counters.
+//! Its keys are not stored, because there are 13 for each connection and 44 for each link. A key is
+//! the prefix of an *object*, such as `stats.knet.node2.link0.`, and the name of one of its values.
+//! A read looks at that object only.
+//!
+//! The objects are refreshed when a client reads, at most once in each [`REFRESH_INTERVAL`]. Clients
+//! that track them are notified every [`TRACK_INTERVAL`]. Clients cannot set them, but can reset the
+//! counters.
 //!
 //! Connections are not sampled: tracking clients see them appear and disappear immediately.
 //! Otherwise they would miss a client that connects for a second.
 
+mod tracked;
 mod values;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
+    ops::Bound,
     time::Duration,
 };
 
-use ipc::message::{ClientId, CsError, ServerStats, cmap::Key};
+use ipc::message::{
+    ClientId, ClientStats, CsError, ServerStats,
+    cmap::{Key, Value},
+};
 use protocol::Instant;
 
+pub(super) use tracked::{Scope, TRACK_INTERVAL, Tracked};
 pub(crate) use values::NodeStats;
 pub use values::SocketStats;
-use values::{Stat, StatsSnapshot, connection};
+use values::{CONNECTIONS, Object, connection_prefix};
 
-use super::map::Map;
+use super::well_known;
 use crate::node::effect::ClientChange;
 
 /// Statistics that are more recent than this are not refreshed for a read.
-pub(super) const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Interval of refreshes while a client tracks the statistics.
-pub(super) const TRACK_INTERVAL: Duration = Duration::from_millis(1_500);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Maximum number of scheduling misses that are kept.
 const MISSES_MAX: usize = 10;
 
-/// The statistics map and the state that is needed to update it.
+/// The statistics, and the state that is needed to update them.
 #[derive(Debug, Default)]
 pub(super) struct Stats {
-    /// The map that clients read.
-    pub(super) map: Map,
     /// Clients whose connections use this map.
     pub(super) clients: BTreeSet<ClientId>,
-    /// The true value of each counter, and its value at the last reset.
-    counters: BTreeMap<Key, Counter>,
+    /// All objects but the connections, by prefix.
+    objects: BTreeMap<String, Object>,
+    /// The objects as they were at the last reset of their counters.
+    zeros: BTreeMap<String, Object>,
     refreshed: Option<Instant>,
     world: World,
-    /// The connections in the map, with the start of their keys.
-    connections: BTreeMap<ClientId, String>,
-    /// The map lacks a connection, or has one that is gone.
+    /// A connection has begun or ended since the daemon has supplied its values.
     pub(super) connections_changed: bool,
     /// Newest first.
     misses: VecDeque<Miss>,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
-struct Counter {
-    count: u64,
-    zero: u64,
-}
-
 /// Values that only the daemon can supply.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 struct World {
     at: Option<Instant>,
     server: ServerStats,
+    /// The prefixes of the connections. Empty until an iteration needs them.
+    order: BTreeSet<String>,
     /// Time since 1970, at `at`.
     unix_time: Duration,
 }
@@ -77,14 +78,10 @@ pub(super) struct Miss {
 impl Stats {
     /// Whether a client uses this map and the daemon's values are too old.
     pub(super) fn wants_host_stats(&self, now: Instant) -> bool {
-        !self.clients.is_empty()
-            && self
-                .world
-                .at
-                .is_none_or(|at| now.since(at) >= REFRESH_INTERVAL)
+        !self.clients.is_empty() && is_stale(self.world.at, now)
     }
 
-    /// Stores the daemon's values at `now`, and updates the connections in the map.
+    /// Stores the daemon's values at `now`.
     pub(super) fn handle_host_stats(
         &mut self,
         now: Instant,
@@ -94,64 +91,34 @@ impl Stats {
         self.world = World {
             at: Some(now),
             server,
+            order: BTreeSet::new(),
             unix_time,
         };
         self.connections_changed = false;
-        self.update_connections();
+        self.refreshed = None;
     }
 
     /// A client of any service has connected or disconnected. If several do at once, the daemon's
     /// values have all these changes, and are needed once.
     pub(super) fn on_connection(&mut self, client: ClientId, change: ClientChange) {
-        let is_shown = self.connections.contains_key(&client);
+        let is_shown = self.world.client(client).is_some();
         // The map is outdated if it shows a client that is gone, or lacks one that has connected.
         self.connections_changed |= is_shown == (change == ClientChange::Gone);
     }
 
-    /// Adds the keys of new connections, and deletes those of connections that are gone. All other
-    /// values stay as they are until the next refresh.
-    fn update_connections(&mut self) {
-        let mut gone = std::mem::take(&mut self.connections);
-        let mut new = StatsSnapshot::default();
-        for client in &self.world.server.clients {
-            let prefix = gone.remove(&client.client).unwrap_or_else(|| {
-                new.client(client);
-                connection(client)
-            });
-            self.connections.insert(client.client, prefix);
-        }
-        for prefix in gone.into_values() {
-            let keys = self
-                .map
-                .iter(&format!("{prefix}."))
-                .map(|(key, _)| key.clone())
-                .collect();
-            self.delete(keys);
-        }
-        self.write(new.take());
-    }
-
     /// Whether the statistics are too old for a read at `now`.
     pub(super) fn is_stale(&self, now: Instant) -> bool {
-        self.refreshed
-            .is_none_or(|at| now.since(at) >= REFRESH_INTERVAL)
+        is_stale(self.refreshed, now)
     }
 
     /// A client selects this map. If its own connection is not in it yet, the next read refreshes
-    /// all values. Otherwise they expire as usual: a refresh takes milliseconds, and clients can
-    /// select the map endlessly.
+    /// all values. Otherwise they expire as usual, because clients can select the map endlessly.
     pub(super) fn select(&mut self, client: ClientId) {
         self.clients.insert(client);
-        if !self.connections.contains_key(&client) {
+        if self.world.client(client).is_none() {
             self.refreshed = None;
             self.world.at = None;
         }
-    }
-
-    /// When tracking clients need the next refresh.
-    pub(super) fn tracked_until(&self) -> Instant {
-        self.refreshed
-            .map_or(Instant::ZERO, |at| at + TRACK_INTERVAL)
     }
 
     /// Records a scheduling miss that ended at `now`.
@@ -160,43 +127,85 @@ impl Stats {
         self.misses.push_front(Miss { at: now, delay });
     }
 
-    /// Updates the map. Keys of objects that no longer exist are deleted.
+    /// Updates all objects but the connections.
     pub(super) fn refresh(&mut self, now: Instant, node: &NodeStats<'_>) {
         self.refreshed = Some(now);
-        let snapshot = self.snapshot(now, node);
-        let gone = |key: &&Key| !snapshot.contains_key(*key);
-        let gone: Vec<Key> = self
-            .map
-            .iter("")
-            .map(|(key, _)| key)
-            .filter(gone)
-            .cloned()
-            .collect();
-        self.delete(gone);
-        self.write(snapshot);
-    }
-
-    fn delete(&mut self, keys: Vec<Key>) {
-        for key in keys {
-            self.counters.remove(&key);
-            self.map.delete(key.as_str());
-        }
-    }
-
-    fn write(&mut self, snapshot: BTreeMap<Key, Stat>) {
-        for (key, stat) in snapshot {
-            match stat {
-                Stat::Value(value) => self.map.set(key, value),
-                Stat::Count(count) => {
-                    let shown = self.count(&key, count);
-                    self.map.set(key, shown);
-                }
-                Stat::Count32(count) => {
-                    let shown = self.count(&key, u64::from(count));
-                    self.map.set(key, u32::try_from(shown).unwrap_or(u32::MAX));
-                }
+        let misses = self.misses.iter().enumerate().map(|(index, miss)| {
+            // A miss has a monotonic time, and clients get Unix time. Convert it by its age.
+            let ago = self.world.at.map_or(Duration::ZERO, |at| at.since(miss.at));
+            let miss = Object::miss(self.world.unix_time.saturating_sub(ago), miss.delay);
+            (format!("stats.schedmiss.{index}."), miss)
+        });
+        let mut objects = values::objects(now, node, &self.world.server);
+        objects.extend(misses);
+        // A link that is added again counts from zero.
+        for prefix in self.objects.keys() {
+            if !objects.contains_key(prefix) {
+                self.zeros.remove(prefix);
             }
         }
+        self.objects = objects;
+    }
+
+    /// The value of a key.
+    pub(super) fn get(&self, key: &str) -> Option<Value> {
+        let (prefix, name) = split(key);
+        let mut values = self.values(prefix).into_iter();
+        values.find_map(|(other, value)| (other == name).then_some(value))
+    }
+
+    /// The first key after `after` that has this prefix.
+    pub(super) fn next(&mut self, prefix: &str, after: Option<&Key>) -> Option<(Key, Value)> {
+        let start = after.map_or(prefix, Key::as_str);
+        let (own, start_name) = split(start);
+        let follows = |name: &str| name > start_name || name == start_name && after.is_none();
+        let first_of = |object: &str, values: Vec<(&str, Value)>| {
+            let (name, value) = values.into_iter().min_by_key(|(name, _)| *name)?;
+            Some((well_known::built(format!("{object}{name}")), value))
+        };
+        let mut rest = self.values(own);
+        rest.retain(|(name, _)| follows(name));
+        let next = first_of(own, rest).or_else(|| {
+            let object = self.object_after(start, prefix)?;
+            first_of(&object, self.values(&object))
+        });
+        next.filter(|(key, _)| key.as_str().starts_with(prefix))
+    }
+
+    /// The first object whose prefix sorts after `start`. Connections count only if their keys can
+    /// begin with `wanted`.
+    fn object_after(&mut self, start: &str, wanted: &str) -> Option<String> {
+        let World { server, order, .. } = &mut self.world;
+        if order.is_empty() && (wanted.starts_with(CONNECTIONS) || CONNECTIONS.starts_with(wanted))
+        {
+            *order = server.clients.iter().map(connection_prefix).collect();
+        }
+        let later = (Bound::Excluded(start), Bound::Unbounded);
+        let object = self.objects.range::<str, _>(later).next().map(|it| it.0);
+        let connection = order.range::<str, _>(later).next();
+        object.into_iter().chain(connection).min().cloned()
+    }
+
+    /// The prefixes of all objects.
+    fn prefixes(&self) -> impl Iterator<Item = String> {
+        let connections = self.world.server.clients.iter().map(connection_prefix);
+        self.objects.keys().cloned().chain(connections)
+    }
+
+    fn object(&self, prefix: &str) -> Option<Object> {
+        let Some(numbers) = prefix.strip_prefix(CONNECTIONS) else {
+            return self.objects.get(prefix).cloned();
+        };
+        let (_, id) = numbers.strip_suffix('.')?.rsplit_once('x')?;
+        let id = ClientId(u64::from_str_radix(id, 16).ok()?);
+        let client = self.world.client(id)?;
+        (connection_prefix(client) == prefix).then(|| Object::connection(client))
+    }
+
+    /// What clients see of an object. Empty if there is none with this prefix.
+    fn values(&self, prefix: &str) -> Vec<(&'static str, Value)> {
+        let object = self.object(prefix).unwrap_or_default();
+        object.shown(self.zeros.get(prefix))
     }
 
     /// Handles a client's write. Keys under `stats.clear.` reset counters; their value is ignored.
@@ -205,7 +214,7 @@ impl Stats {
     /// `Access`: the key has another prefix. `NotSupported`: there is no such group of counters.
     pub(super) fn clear(&mut self, key: &str) -> Result<(), CsError> {
         let what = key.strip_prefix("stats.clear.").ok_or(CsError::Access)?;
-        let prefixes: &[&str] = match what {
+        let groups: &[&str] = match what {
             "knet" => &["stats.knet."],
             "ipc" => &["stats.ipcs."],
             "totem" => &["stats.srp.", "stats.pg."],
@@ -216,36 +225,29 @@ impl Stats {
         if matches!(what, "schedmiss" | "all") {
             self.misses.clear();
         }
-        for (key, counter) in &mut self.counters {
-            if prefixes
-                .iter()
-                .any(|prefix| key.as_str().starts_with(prefix))
-            {
-                counter.zero = counter.count;
-            }
-        }
-        // The next read then returns zeros.
+        let is_cleared = |prefix: &String| groups.iter().any(|group| prefix.starts_with(group));
+        let cleared = self.prefixes().filter(is_cleared);
+        let zeros = cleared.filter_map(|prefix| self.object(&prefix).map(|zero| (prefix, zero)));
+        let mut zeros = BTreeMap::from_iter(zeros);
+        self.zeros.retain(|prefix, _| !is_cleared(prefix));
+        self.zeros.append(&mut zeros);
         self.refreshed = None;
         Ok(())
     }
+}
 
-    /// Records a counter's true value for the next reset, and returns its increase since the last.
-    fn count(&mut self, key: &Key, count: u64) -> u64 {
-        let counter = self.counters.entry(key.clone()).or_default();
-        counter.count = count;
-        count.wrapping_sub(counter.zero)
+impl World {
+    fn client(&self, id: ClientId) -> Option<&ClientStats> {
+        let clients = &self.server.clients;
+        clients.get(clients.binary_search_by_key(&id, |it| it.client).ok()?)
     }
+}
 
-    fn snapshot(&self, now: Instant, node: &NodeStats<'_>) -> BTreeMap<Key, Stat> {
-        let mut snapshot = StatsSnapshot::default();
-        snapshot.ring(now, node);
-        snapshot.links(now, node);
-        snapshot.clients(&self.world.server);
-        for (index, miss) in self.misses.iter().enumerate() {
-            // A miss has a monotonic time, and clients get Unix time. Convert it by its age.
-            let ago = self.world.at.map_or(Duration::ZERO, |at| at.since(miss.at));
-            snapshot.miss(index, self.world.unix_time.saturating_sub(ago), miss.delay);
-        }
-        snapshot.take()
-    }
+fn is_stale(refreshed: Option<Instant>, now: Instant) -> bool {
+    refreshed.is_none_or(|at| now.since(at) >= REFRESH_INTERVAL)
+}
+
+/// The prefix of a key's object, and the name of its value.
+fn split(key: &str) -> (&str, &str) {
+    key.split_at(key.rfind('.').map_or(0, |dot| dot + 1))
 }

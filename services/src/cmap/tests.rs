@@ -1,6 +1,9 @@
 //! Compares the service's behaviour with that of corosync, as clients see it.
 
-use ipc::message::cmap::{Change, Kind, track};
+use ipc::message::{
+    ClientStats, ProcessName,
+    cmap::{Change, Kind, track},
+};
 
 use super::{connection::*, *};
 use crate::node::effect::Effect;
@@ -509,4 +512,77 @@ fn a_client_that_is_not_connected_is_not_answered() {
         .handle_request(Instant::ZERO, A, request, &mut desk.out);
     assert!(desk.out.effects().is_empty());
     assert_eq!(Change::Added(Value::U8(1)).bit(), track::ADD);
+}
+
+/// A desk whose client `A` reads the statistics of so many connections.
+fn desk_with_connections(count: u64) -> Desk {
+    let client = |id: u64| ClientStats {
+        client: ClientId(id),
+        service: Service::ALL[id as usize % Service::ALL.len()],
+        pid: (id * 7 % 120) as u32,
+        name: ProcessName::new(b"prog"),
+        requests: id,
+        replies: 0,
+        events: 0,
+        send_retries: 0,
+        invalid_requests: 0,
+        overloads: 0,
+        is_held: false,
+        holds: 0,
+        queued_events: 0,
+        queued_bytes: 0,
+    };
+    let server = ServerStats {
+        clients: (1..=count).map(client).collect(),
+        closed: 0,
+    };
+    let mut desk = Desk::new();
+    assert_eq!(desk.set_map(A, 1), CsError::Ok);
+    desk.cmap
+        .handle_host_stats(Instant::ZERO, Duration::ZERO, server);
+    desk
+}
+
+#[test]
+fn an_iteration_over_statistics_has_each_key_with_its_prefix_once_and_in_order() {
+    let mut desk = desk_with_connections(300);
+    let mut keys = |prefix: &str| {
+        let handle = desk.iteration(A, prefix).expect("room");
+        std::iter::from_fn(|| desk.step(A, handle).ok()).collect::<Vec<_>>()
+    };
+    let all = keys("");
+    assert_eq!(all.len(), 300 * 13);
+    assert!(all.is_sorted_by(|one, next| one < next));
+    // Each length of a prefix, up to a whole key.
+    let key = &all[2_000];
+    for prefix in (15..=key.len())
+        .map(|end| &key[..end])
+        .chain(["t", "stats.k"])
+    {
+        let expected = all.iter().filter(|key| key.starts_with(prefix));
+        assert!(keys(prefix).iter().eq(expected), "{prefix}");
+    }
+    assert!(all.iter().all(|key| desk.get(A, key, 64).is_ok()));
+}
+
+#[test]
+fn a_statistic_of_a_connection_has_one_key_and_counts_from_its_last_reset() {
+    let mut desk = desk_with_connections(10);
+    let prefix = format!("stats.ipcs.service{}", Service::ALL[4] as u8);
+    let get = |desk: &mut Desk, rest: &str| desk.get(A, &format!("{prefix}.{rest}"), 8);
+    let requests = |desk: &mut Desk| get(desk, "70.0xa.requests");
+    assert_eq!(requests(&mut desk), Ok(Found::Value(Value::U64(10))));
+    for rest in [
+        "71.0xa.requests",
+        "70.0x0a.requests",
+        "70.0xa.",
+        "70.0xa",
+        "",
+    ] {
+        assert_eq!(get(&mut desk, rest), Err(CsError::NotExist), "{rest}");
+    }
+    assert_eq!(desk.set(A, "stats.clear.knet", 1u8), CsError::Ok);
+    assert_eq!(requests(&mut desk), Ok(Found::Value(Value::U64(10))));
+    assert_eq!(desk.set(A, "stats.clear.ipc", 1u8), CsError::Ok);
+    assert_eq!(requests(&mut desk), Ok(Found::Value(Value::U64(0))));
 }

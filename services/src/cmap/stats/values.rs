@@ -2,17 +2,13 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use ipc::message::{
-    ClientStats, ServerStats,
-    cmap::{Key, Value},
-};
+use ipc::message::{ClientStats, ServerStats, cmap::Value};
 use protocol::{
     Instant, NodeId,
     links::{LinkAddress, LinkId, LinkStatus, Links},
     ring::Ring,
 };
 
-use super::super::well_known;
 use crate::{event::link_quality, node::counters::ExecutiveStats};
 
 /// The sources of a node's statistics.
@@ -58,7 +54,7 @@ impl SocketStats {
 
 /// The value of one key.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Stat {
+enum Stat {
     /// A value that is shown without changes.
     Value(Value),
     /// A counter, shown as the difference to its value at the last reset.
@@ -67,20 +63,70 @@ pub(super) enum Stat {
     Count32(u32),
 }
 
-/// The statistics by key.
-#[derive(Debug, Default)]
-pub(super) struct StatsSnapshot(BTreeMap<Key, Stat>);
+/// The values whose keys differ only after the last dot, with these ends as their names.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Object(Vec<(&'static str, Stat)>);
+
+/// The prefixes of connections begin like this.
+pub(super) const CONNECTIONS: &str = "stats.ipcs.service";
 
 /// The MTU that knet reports for a node's link to itself.
 const LOOPBACK_MTU: u32 = 65_535;
 
-impl StatsSnapshot {
-    pub(super) fn take(self) -> BTreeMap<Key, Stat> {
-        self.0
+/// The objects of the ring, the links and the server, by prefix.
+pub(super) fn objects(
+    now: Instant,
+    node: &NodeStats<'_>,
+    server: &ServerStats,
+) -> BTreeMap<String, Object> {
+    let single = [
+        ("stats.srp.", Object::ring(now, node)),
+        ("stats.pg.", Object::queue(node)),
+        ("stats.knet.handle.", Object::handle(node.links)),
+        ("stats.ipcs.global.", Object::server(server)),
+    ];
+    let single = single.map(|(prefix, object)| (prefix.to_owned(), object));
+    let prefix = |node, link| format!("stats.knet.node{node}.link{link}.");
+    // knet has a link from each node to itself, which carries nothing here.
+    let own = node.sockets.own_links().map(|(link, is_open)| {
+        let object = Object::link(is_open, LOOPBACK_MTU, None, 0);
+        (prefix(node.node, link), object)
+    });
+    let others = node.links.links().map(|link| {
+        let unsent = node.sockets.unsent(LinkAddress {
+            link: link.link,
+            address: link.address,
+        });
+        let mtu = narrow(link.frame_bytes);
+        let mut object = Object::link(link.is_connected, mtu, Some(&link), unsent);
+        object.quality(now, &link);
+        (prefix(link.node, link.link), object)
+    });
+    single.into_iter().chain(own).chain(others).collect()
+}
+
+impl Object {
+    /// The values for clients. `zero` is the same object at the last reset of its counters.
+    pub(super) fn shown(self, zero: Option<&Self>) -> Vec<(&'static str, Value)> {
+        let mut zeros = zero.into_iter().flat_map(|zero| &zero.0);
+        let show = |(name, stat)| {
+            let zero = zeros.next().map(|(_, zero)| zero);
+            let value = match (stat, zero) {
+                (Stat::Value(value), _) => value,
+                (Stat::Count(count), Some(Stat::Count(zero))) => count.wrapping_sub(*zero).into(),
+                (Stat::Count32(count), Some(Stat::Count32(zero))) => {
+                    count.wrapping_sub(*zero).into()
+                }
+                (Stat::Count(count), _) => count.into(),
+                (Stat::Count32(count), _) => count.into(),
+            };
+            (name, value)
+        };
+        self.0.into_iter().map(show).collect()
     }
 
-    /// Adds `stats.srp` and `stats.pg`.
-    pub(super) fn ring(&mut self, now: Instant, node: &NodeStats<'_>) {
+    fn ring(now: Instant, node: &NodeStats<'_>) -> Self {
+        let mut object = Self::default();
         let stats = node.ring.stats();
         let sent = stats.sent;
         let received = stats.received;
@@ -114,61 +160,30 @@ impl StatsSnapshot {
                 malformed.wrapping_add(node.links.stats().dropped.total()),
             ),
         ] {
-            self.count("stats.srp", name, count);
+            object.count(name, count);
         }
         let since_token = stats.token_at.map_or(0, |at| milliseconds(now.since(at)));
-        self.value(
-            "stats.srp",
-            "time_since_token_last_received",
-            u64::from(since_token),
-        );
-        self.value("stats.srp", "continuous_gather", stats.gathers_in_a_row);
-        self.value(
-            "stats.srp",
-            "mtt_rx_token",
-            milliseconds(stats.token_interval),
-        );
-        self.value(
-            "stats.srp",
-            "avg_token_workload",
-            milliseconds(stats.token_held),
-        );
-        self.value(
-            "stats.srp",
-            "avg_backlog_calc",
-            stats.backlog_sixteenths / 16,
-        );
-        self.value("stats.srp", "firewall_enabled_or_nic_failure", 0u8);
+        object.value("time_since_token_last_received", u64::from(since_token));
+        object.value("continuous_gather", stats.gathers_in_a_row);
+        object.value("mtt_rx_token", milliseconds(stats.token_interval));
+        object.value("avg_token_workload", milliseconds(stats.token_held));
+        object.value("avg_backlog_calc", stats.backlog_sixteenths / 16);
+        object.value("firewall_enabled_or_nic_failure", 0u8);
+        object
+    }
+
+    fn queue(node: &NodeStats<'_>) -> Self {
+        let mut object = Self::default();
         let room = node.ring.free_frames();
         let queued = node.ring.queued_frames();
         let waiting = queued.saturating_add(node.waiting_bytes.div_ceil(node.ring.frame_bytes()));
-        self.value("stats.pg", "msg_queue_avail", narrow(room));
-        self.value("stats.pg", "msg_reserved", narrow(waiting));
+        object.value("msg_queue_avail", narrow(room));
+        object.value("msg_reserved", narrow(waiting));
+        object
     }
 
-    /// Adds `stats.knet`.
-    pub(super) fn links(&mut self, now: Instant, node: &NodeStats<'_>) {
-        let links = node.links;
-        for (link, is_open) in node.sockets.own_links() {
-            // knet has a link from each node to itself, which carries nothing here.
-            let own = format!("stats.knet.node{}.link{link}", node.node);
-            self.link(&own, is_open, LOOPBACK_MTU, None, 0);
-        }
-        for link in links.links() {
-            let prefix = &format!("stats.knet.node{}.link{}", link.node, link.link);
-            let to = LinkAddress {
-                link: link.link,
-                address: link.address,
-            };
-            self.link(
-                prefix,
-                link.is_connected,
-                narrow(link.frame_bytes),
-                Some(&link),
-                node.sockets.unsent(to),
-            );
-            self.quality(prefix, now, &link);
-        }
+    fn handle(links: &Links) -> Self {
+        let mut object = Self::default();
         let sent = links.stats().sent.datagrams;
         let received = links.stats().received.datagrams;
         let sealed = |count: u64| if links.is_protected() { count } else { 0 };
@@ -184,146 +199,133 @@ impl StatsSnapshot {
             ("tx_compressed_packets", 0),
             ("rx_compressed_packets", 0),
         ] {
-            self.count("stats.knet.handle", name, count);
+            object.count(name, count);
         }
+        object
     }
 
-    /// Adds all keys that corosync has for a link. `unsent`: the number of datagrams that the
-    /// system has refused to send.
-    fn link(
-        &mut self,
-        prefix: &str,
-        connected: bool,
-        mtu: u32,
-        status: Option<&LinkStatus>,
-        unsent: u64,
-    ) {
+    /// All values that corosync has for a link. `unsent`: the number of datagrams that the system
+    /// has refused to send.
+    fn link(connected: bool, mtu: u32, status: Option<&LinkStatus>, unsent: u64) -> Self {
+        let mut object = Self::default();
         let traffic = status.map(|link| link.traffic).unwrap_or_default();
-        self.value(prefix, "enabled", 1u8);
-        self.value(prefix, "connected", u8::from(connected));
-        self.value(prefix, "mtu", mtu);
-        self.count32(prefix, "up_count", traffic.ups);
-        self.count32(prefix, "down_count", traffic.downs);
-        self.value(
-            prefix,
+        object.value("enabled", 1u8);
+        object.value("connected", u8::from(connected));
+        object.value("mtu", mtu);
+        object.count32("up_count", traffic.ups);
+        object.count32("down_count", traffic.downs);
+        object.value(
             "latency_min",
             microseconds(traffic.latency_min.unwrap_or_default()),
         );
-        self.value(prefix, "latency_max", microseconds(traffic.latency_max));
+        object.value("latency_max", microseconds(traffic.latency_max));
         let srtt = status.and_then(|link| link.srtt);
-        self.value(
-            prefix,
-            "latency_ave",
-            microseconds(srtt.unwrap_or_default()),
-        );
-        self.count32(prefix, "latency_samples", traffic.latency_samples);
-        for (name, count) in [
-            ("tx_data", traffic.sent_frames),
-            ("rx_data", traffic.received_frames),
-            ("tx_ping", traffic.sent_pings),
-            ("rx_ping", traffic.received_pings),
-            ("tx_pong", traffic.sent_pongs),
-            ("rx_pong", traffic.received_pongs),
-            ("tx_pmtu", traffic.sent_size_tests),
-            ("rx_pmtu", traffic.received_size_tests),
-            ("tx_total", traffic.sent()),
-            ("rx_total", traffic.received()),
+        object.value("latency_ave", microseconds(srtt.unwrap_or_default()));
+        object.count32("latency_samples", traffic.latency_samples);
+        for (packets, bytes, count) in [
+            ("tx_data_packets", "tx_data_bytes", traffic.sent_frames),
+            ("rx_data_packets", "rx_data_bytes", traffic.received_frames),
+            ("tx_ping_packets", "tx_ping_bytes", traffic.sent_pings),
+            ("rx_ping_packets", "rx_ping_bytes", traffic.received_pings),
+            ("tx_pong_packets", "tx_pong_bytes", traffic.sent_pongs),
+            ("rx_pong_packets", "rx_pong_bytes", traffic.received_pongs),
+            ("tx_pmtu_packets", "tx_pmtu_bytes", traffic.sent_size_tests),
+            (
+                "rx_pmtu_packets",
+                "rx_pmtu_bytes",
+                traffic.received_size_tests,
+            ),
+            ("tx_total_packets", "tx_total_bytes", traffic.sent()),
+            ("rx_total_packets", "rx_total_bytes", traffic.received()),
         ] {
-            self.count(prefix, &format!("{name}_packets"), count.datagrams);
-            self.count(prefix, &format!("{name}_bytes"), count.bytes);
+            object.count(packets, count.datagrams);
+            object.count(bytes, count.bytes);
         }
         // Refused datagrams are not counted by kind: all count as data. None is passed to the
         // system twice; the ring retransmits what is needed.
-        self.count(prefix, "tx_total_errors", unsent);
-        self.count(prefix, "rx_total_retries", 0);
-        for kind in ["data", "ping", "pong", "pmtu"] {
-            let errors = if kind == "data" {
-                u32::try_from(unsent).unwrap_or(u32::MAX)
-            } else {
-                0
-            };
-            self.count32(prefix, &format!("tx_{kind}_errors"), errors);
-            self.count32(prefix, &format!("tx_{kind}_retries"), 0);
+        object.count("tx_total_errors", unsent);
+        object.count("rx_total_retries", 0);
+        object.count32("tx_data_errors", u32::try_from(unsent).unwrap_or(u32::MAX));
+        for name in [
+            "tx_ping_errors",
+            "tx_pong_errors",
+            "tx_pmtu_errors",
+            "tx_data_retries",
+            "tx_ping_retries",
+            "tx_pong_retries",
+            "tx_pmtu_retries",
+        ] {
+            object.count32(name, 0);
         }
+        object
     }
 
     /// Adds what corosync has no keys for: the quality of the link to a peer, whether frames take
     /// it, and for how long it has been connected or not.
-    fn quality(&mut self, prefix: &str, now: Instant, link: &LinkStatus) {
-        self.value(prefix, "quality", link_quality(link.quality).name());
-        self.value(prefix, "in_use", u8::from(link.is_in_use));
-        self.value(prefix, "rx_lost_percent", link.lost_from_percent);
-        self.value(prefix, "tx_lost_percent", link.lost_to_percent);
+    fn quality(&mut self, now: Instant, link: &LinkStatus) {
+        self.value("quality", link_quality(link.quality).name());
+        self.value("in_use", u8::from(link.is_in_use));
+        self.value("rx_lost_percent", link.lost_from_percent);
+        self.value("tx_lost_percent", link.lost_to_percent);
         let seconds = now.since(link.since).as_secs();
-        self.value(
-            prefix,
-            "state_seconds",
-            u32::try_from(seconds).unwrap_or(u32::MAX),
-        );
+        self.value("state_seconds", u32::try_from(seconds).unwrap_or(u32::MAX));
     }
 
-    /// Adds `stats.ipcs`.
-    pub(super) fn clients(&mut self, server: &ServerStats) {
-        self.value("stats.ipcs.global", "active", server.clients.len() as u64);
-        self.count("stats.ipcs.global", "closed", server.closed);
-        for client in &server.clients {
-            self.client(client);
-        }
+    fn server(server: &ServerStats) -> Self {
+        let mut object = Self::default();
+        object.value("active", server.clients.len() as u64);
+        object.count("closed", server.closed);
+        object
     }
 
-    /// Adds the keys of one client.
-    pub(super) fn client(&mut self, client: &ClientStats) {
-        let prefix = &connection(client);
-        self.value(prefix, "procname", client.name.as_str());
-        self.count(prefix, "requests", client.requests);
-        self.count(prefix, "responses", client.replies);
-        self.count(prefix, "dispatched", client.events);
-        self.count(prefix, "send_retries", client.send_retries);
+    pub(super) fn connection(client: &ClientStats) -> Self {
+        let mut object = Self::default();
+        object.value("procname", client.name.as_str());
+        object.count("requests", client.requests);
+        object.count("responses", client.replies);
+        object.count("dispatched", client.events);
+        object.count("send_retries", client.send_retries);
         // The daemon reads a request only when it is present, so it never has to retry.
-        self.count(prefix, "recv_retries", 0);
-        self.count(prefix, "invalid_request", client.invalid_requests);
-        self.count(prefix, "overload", client.overloads);
-        self.value(prefix, "flow_control", u32::from(client.is_held));
-        self.count(prefix, "flow_control_count", client.holds);
-        self.value(prefix, "queueing", i32::from(client.queued_events > 0));
-        self.value(prefix, "queued", client.queued_events);
+        object.count("recv_retries", 0);
+        object.count("invalid_request", client.invalid_requests);
+        object.count("overload", client.overloads);
+        object.value("flow_control", u32::from(client.is_held));
+        object.count("flow_control_count", client.holds);
+        object.value("queueing", i32::from(client.queued_events > 0));
+        object.value("queued", client.queued_events);
         let sent = client
             .events
             .saturating_sub(u64::from(client.queued_events));
-        self.count32(prefix, "sent", u32::try_from(sent).unwrap_or(u32::MAX));
+        object.count32("sent", u32::try_from(sent).unwrap_or(u32::MAX));
+        object
     }
 
-    /// Adds a key to `stats.schedmiss`: the daemon was not scheduled for `delay`, until `unix_time`
-    /// (since 1970).
-    pub(super) fn miss(&mut self, index: usize, unix_time: Duration, delay: Duration) {
-        let prefix = &format!("stats.schedmiss.{index}");
+    /// The daemon was not scheduled for `delay`, until `unix_time` (since 1970).
+    pub(super) fn miss(unix_time: Duration, delay: Duration) -> Self {
+        let mut object = Self::default();
         let timestamp = u64::try_from(unix_time.as_millis()).unwrap_or(u64::MAX);
-        self.value(prefix, "timestamp", timestamp);
-        self.value(prefix, "delay", delay.as_secs_f32() * 1_000.0);
+        object.value("timestamp", timestamp);
+        object.value("delay", delay.as_secs_f32() * 1_000.0);
+        object
     }
 
-    fn value(&mut self, prefix: &str, name: &str, value: impl Into<Value>) {
-        self.insert(prefix, name, Stat::Value(value.into()));
+    fn value(&mut self, name: &'static str, value: impl Into<Value>) {
+        self.0.push((name, Stat::Value(value.into())));
     }
 
-    fn count(&mut self, prefix: &str, name: &str, count: u64) {
-        self.insert(prefix, name, Stat::Count(count));
+    fn count(&mut self, name: &'static str, count: u64) {
+        self.0.push((name, Stat::Count(count)));
     }
 
-    fn count32(&mut self, prefix: &str, name: &str, count: u32) {
-        self.insert(prefix, name, Stat::Count32(count));
-    }
-
-    fn insert(&mut self, prefix: &str, name: &str, stat: Stat) {
-        let key = well_known::built(format!("{prefix}.{name}"));
-        self.0.insert(key, stat);
+    fn count32(&mut self, name: &'static str, count: u32) {
+        self.0.push((name, Stat::Count32(count)));
     }
 }
 
-/// The prefix of the keys of a client's connection, without the last dot.
-pub(super) fn connection(client: &ClientStats) -> String {
+/// The prefix of the keys of a client's connection.
+pub(super) fn connection_prefix(client: &ClientStats) -> String {
     format!(
-        "stats.ipcs.service{}.{}.{:#x}",
+        "{CONNECTIONS}{}.{}.{:#x}.",
         client.service as u8, client.pid, client.client.0
     )
 }
