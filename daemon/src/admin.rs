@@ -11,6 +11,7 @@ mod exposition;
 mod host;
 mod members;
 mod metrics;
+mod request_limit;
 mod routes;
 mod selections;
 mod server;

@@ -8,7 +8,7 @@ use hyper::{Method, Request, StatusCode, body::Incoming, header::ACCEPT, http::r
 use services::executive::{Access, Right};
 use tokio::{
     sync::{Mutex, watch},
-    time::{Instant, sleep},
+    time::{Instant, sleep_until},
 };
 
 use super::{
@@ -17,7 +17,9 @@ use super::{
     claims::ClaimLists,
     exposition::Format,
     members::Queries,
-    metrics, session,
+    metrics,
+    request_limit::RequestLimit,
+    session,
     streams::{Lines, StreamSlot, StreamSlots, query},
 };
 use crate::observe::HistoryWriter;
@@ -30,8 +32,7 @@ pub(super) struct Routes {
     pub(super) claims: ClaimLists,
     pub(super) slots: StreamSlots,
     public: Arc<Mutex<Option<Public>>>,
-    /// Held for [`USER_INTERVAL`] before each request of a user other than root.
-    pace: Arc<Mutex<()>>,
+    limit: Arc<Mutex<RequestLimit>>,
 }
 
 /// The answers that TCP clients can get. They are kept for a moment, so that strangers cannot keep
@@ -48,9 +49,6 @@ const CONFIG: &str = "/v1/config/";
 
 const PUBLIC_AGE_MAX: Duration = Duration::from_millis(500);
 
-/// Taking the state of a large cluster costs the loop a millisecond or two.
-const USER_INTERVAL: Duration = Duration::from_millis(10);
-
 impl Routes {
     pub(super) fn new(
         main_loop: Loop,
@@ -64,7 +62,7 @@ impl Routes {
             members: Queries::new(main_loop.clone(), history),
             main_loop,
             public: Arc::default(),
-            pace: Arc::default(),
+            limit: Arc::default(),
         }
     }
 
@@ -155,9 +153,16 @@ impl Routes {
     }
 
     async fn wait_for_turn(&self, caller: Caller) {
-        if caller.right < Right::Own {
-            let _turn = self.pace.lock().await;
-            sleep(USER_INTERVAL).await;
+        while caller.right < Right::Own {
+            let admitted = self
+                .limit
+                .lock()
+                .await
+                .admit(Instant::now(), caller.process.uid);
+            match admitted {
+                Ok(()) => return,
+                Err(turn) => sleep_until(turn).await,
+            }
         }
     }
 

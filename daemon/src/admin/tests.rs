@@ -280,7 +280,8 @@ fn other_users_than_root_cannot_keep_the_loop_busy() {
                 .expect_err("no such path")
         })
     };
-    let asked: Vec<_> = (0..50).map(ask).collect();
+    // The first thousand are the user's burst.
+    let asked: Vec<_> = (0..1_050).map(ask).collect();
     for task in asked {
         tasks.block_on(task).expect("no panic");
     }
