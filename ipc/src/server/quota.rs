@@ -149,8 +149,9 @@ fn is_reserved(descriptor: i32, limits: &Limits) -> bool {
 
 /// One user's connections may use 1/`PART` of a CPU.
 const PART: u32 = 32;
-/// How many connections of one user are served without a pause.
-const BURST: u32 = 64;
+/// How many connections of one user are served without a pause, such as those of a script that
+/// runs a tool in a loop. They take about a second of CPU time, on threads of normal priority.
+const BURST: u32 = 1_000;
 /// Connections reserved for user 0 and the server's own user.
 const PRIVILEGED_RESERVE: usize = 64;
 /// Above this number, owners without connections are forgotten.
@@ -240,9 +241,9 @@ mod tests {
             quota.left(now, owner);
             turn - now
         };
-        let waits: Vec<_> = (0..100).map(|_| enter(ONE, start)).collect();
-        assert!(waits[..64].iter().all(Duration::is_zero), "{waits:?}");
-        assert_eq!(waits[99] - waits[98], limits.connect_interval);
+        let waits: Vec<_> = (0..1_100).map(|_| enter(ONE, start)).collect();
+        assert!(waits[..1_000].iter().all(Duration::is_zero), "{waits:?}");
+        assert_eq!(waits[1_099] - waits[1_098], limits.connect_interval);
         assert!((0..100).all(|_| enter(QuotaOwner::Privileged, start).is_zero()));
         assert!(enter(ONE, start + Duration::from_secs(10)).is_zero());
     }
@@ -253,14 +254,14 @@ mod tests {
         let socket = OwnedFd::from(UnixDatagram::unbound().expect("a socket"));
         let (start, used) = (Instant::now(), Duration::from_millis(3));
         let mut last = start;
-        for _ in 0..200 {
+        for _ in 0..1_000 {
             last = quota
                 .enter(start, ONE, &socket, &limits)
                 .expect("few are open");
             quota.charge(ONE, used, &limits);
             quota.left(start, ONE);
         }
-        assert!(last - start > used * PART * 100, "{:?}", last - start);
+        assert!(last - start > used * PART * 600, "{:?}", last - start);
     }
 
     #[test]

@@ -72,7 +72,7 @@ pub struct Limits {
     /// sent its hello.
     pub unauthorised_max: usize,
     /// Minimum interval between two connections of one such user. After an idle period, a burst of
-    /// 64 is served at once; further connections are delayed.
+    /// 1,000 is served at once; further connections are delayed.
     pub connect_interval: Duration,
     /// Descriptors reserved for the cluster and for privileged users. Other users are refused once
     /// only these are left.
@@ -138,7 +138,7 @@ pub enum Input {
         /// The credentials of the client's process.
         credentials: Credentials,
     },
-    /// A request. Each request needs a reply, except cpg multicasts.
+    /// A request. It needs a reply if [`Request::has_reply`] says so.
     Request {
         /// The client that sent it.
         client: ClientId,
