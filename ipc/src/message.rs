@@ -227,6 +227,15 @@ impl Request {
             _ => false,
         }
     }
+
+    /// Whether the client waits for a reply. Only multicasts can be without one.
+    pub fn has_reply(&self) -> bool {
+        match self {
+            Self::Cpg(cpg::Request::Multicast { .. }) => false,
+            Self::Evs(request) => request.has_reply(),
+            _ => true,
+        }
+    }
 }
 
 /// A message from a client.

@@ -116,17 +116,27 @@ impl Evs {
             );
             return;
         }
+        let has_reply = request.has_reply();
         let reply = match request {
             Request::Join { groups } => Reply::Join(self.join(client, &groups)),
             Request::Leave { groups } => Reply::Leave(self.subscriptions.leave(client, &groups)),
-            Request::MulticastJoined { guarantee, message } => {
+            Request::StreamCheck => Reply::StreamCheck(CsError::Ok),
+            Request::MulticastJoined { guarantee, message }
+            | Request::StreamJoined { guarantee, message } => {
                 let groups = self.subscriptions.groups(client);
                 Reply::MulticastJoined(multicast(client, guarantee, groups, message, out))
             }
-            Request::MulticastGroups { groups, .. } if groups.len() > CALL_GROUPS_MAX => {
+            Request::MulticastGroups { groups, .. } | Request::StreamGroups { groups, .. }
+                if groups.len() > CALL_GROUPS_MAX =>
+            {
                 Reply::MulticastGroups(CsError::TooManyGroups)
             }
             Request::MulticastGroups {
+                guarantee,
+                mut groups,
+                message,
+            }
+            | Request::StreamGroups {
                 guarantee,
                 mut groups,
                 message,
@@ -144,7 +154,9 @@ impl Evs {
                     .unwrap_or_default(),
             },
         };
-        out.reply(client, AnyReply::Evs(reply));
+        if has_reply {
+            out.reply(client, AnyReply::Evs(reply));
+        }
     }
 
     /// Handles an evs message that the ring has delivered. `false`: the message was dropped.

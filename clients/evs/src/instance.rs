@@ -1,17 +1,18 @@
 //! The connection behind a handle. Several threads may use it.
 //!
-//! Calls run one at a time; other threads wait. The daemon usually replies at once. While a ring
-//! forms or the ring's queue is full, it replies when that is over. Events have their own lock,
-//! which is held only while an event is taken out. It is not held while a thread waits for an
-//! event, nor while a callback runs. So a callback may use its own handle, and a thread that waits
-//! for events does not block other threads.
+//! Calls run one at a time; other threads wait. A multicast has no reply. The daemon replies to
+//! other calls once it has read the multicasts before them, which it does not while a ring forms or
+//! the ring's queue is full. Events have their own lock, which is held only while an event is taken
+//! out. It is not held while a thread waits for an event, nor while a callback runs. So a callback
+//! may use its own handle, and a thread that waits for events does not block other threads.
 
 use std::{
     os::fd::{AsFd as _, BorrowedFd},
     sync::{
-        Mutex, MutexGuard, PoisonError,
+        Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
+    thread,
     time::Duration,
 };
 
@@ -36,6 +37,8 @@ pub(crate) struct Instance {
     /// The program's context pointer. This library never dereferences it.
     context: AtomicUsize,
     finalized: AtomicBool,
+    /// Whether the daemon takes multicasts without a reply, once it has said so.
+    streams: OnceLock<bool>,
 }
 
 #[derive(Debug)]
@@ -87,6 +90,7 @@ impl Instance {
             events: Mutex::new(events),
             context: AtomicUsize::new(0),
             finalized: AtomicBool::new(false),
+            streams: OnceLock::new(),
         })
     }
 
@@ -148,8 +152,31 @@ impl Instance {
         if multicast.payload_bytes() > PAYLOAD_BYTES_MAX {
             return CsError::TooBig;
         }
-        self.call(&multicast, &shape, Urgency::Multicast)
-            .map_or_else(|error| error, |reply| code(&reply))
+        let sent = self.may_stream().and_then(|streams| {
+            if streams {
+                let sent = lock(&self.calls).send(&multicast.streamed(), Urgency::Multicast);
+                sent.map(|()| CsError::Ok)
+                    .map_err(|error| self.cause(error))
+            } else {
+                let reply = self.call(&multicast, &shape, Urgency::Multicast)?;
+                Ok(code(&reply))
+            }
+        });
+        sent.unwrap_or_else(|error| error)
+    }
+
+    /// Whether multicasts go without a reply. Fails if this user may not send any.
+    fn may_stream(&self) -> Result<bool, CsError> {
+        if let Some(streams) = self.streams.get() {
+            return Ok(*streams);
+        }
+        let streams = match self.ask(Request::StreamCheck) {
+            CsError::Ok => true,
+            // A package upgrade replaces this library, and leaves the old daemon running.
+            CsError::NotSupported => false,
+            error => return Err(error),
+        };
+        Ok(*self.streams.get_or_init(|| streams))
     }
 
     /// The id of the local node, and the members of its latest configuration.
@@ -210,28 +237,41 @@ impl Instance {
         let mut calls = lock(&self.calls);
         let reply = calls
             .exchange(bytes, urgency)
-            .map_err(|error| match error {
-                _ if self.is_finalized() => CsError::BadHandle,
-                error => error,
-            })?;
+            .map_err(|error| self.cause(error))?;
         match message::Reply::decode_evs(request, reply) {
             Ok(message::Reply::Evs(reply)) => Ok(reply),
             Ok(message::Reply::Refused(error)) => Err(error),
             _ => Err(CsError::Library),
         }
     }
+
+    /// The code for a call that has failed on the connection, which another thread may have closed.
+    fn cause(&self, error: CsError) -> CsError {
+        if self.is_finalized() {
+            CsError::BadHandle
+        } else {
+            error
+        }
+    }
 }
 
 impl Calls {
-    fn exchange(&mut self, request: &impl Encode, urgency: Urgency) -> Result<Bytes, CsError> {
-        let Self { requests, replies } = self;
-        match requests
-            .try_send(request, urgency)
-            .map_err(|error| code_of(&error))?
-        {
-            Sent::NotNow => return Err(CsError::TryAgain),
-            Sent::Yes => {}
+    /// Waits for room while the daemon reads earlier multicasts. Only flow control is an error, as
+    /// with a daemon that replies to each of them.
+    fn send(&mut self, request: &impl Encode, urgency: Urgency) -> Result<(), CsError> {
+        loop {
+            match self.requests.try_send(request, urgency) {
+                Ok(Sent::Yes) => return Ok(()),
+                Ok(Sent::NotNow) if self.requests.may_send(urgency) => thread::sleep(ROOM_PAUSE),
+                Ok(Sent::NotNow) => return Err(CsError::TryAgain),
+                Err(error) => return Err(code_of(&error)),
+            }
         }
+    }
+
+    fn exchange(&mut self, request: &impl Encode, urgency: Urgency) -> Result<Bytes, CsError> {
+        self.send(request, urgency)?;
+        let Self { requests, replies } = self;
         loop {
             // A reply ends the wait at once. The timeout on each wait is needed to detect that the
             // daemon has died.
@@ -248,6 +288,7 @@ fn code(reply: &Reply) -> CsError {
     match reply {
         Reply::Join(error)
         | Reply::Leave(error)
+        | Reply::StreamCheck(error)
         | Reply::MulticastJoined(error)
         | Reply::MulticastGroups(error) => *error,
         Reply::MembershipGet { .. } => CsError::Ok,
@@ -262,3 +303,5 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 const GUARANTEE_MAX: u32 = 3;
 /// Interval for checking that the daemon is alive, during the wait for a reply.
 const SLICE: Duration = Duration::from_millis(200);
+/// Interval for checking whether the queue of requests has room. The daemon does not signal this.
+const ROOM_PAUSE: Duration = Duration::from_micros(100);

@@ -1,9 +1,6 @@
 //! Reads client requests and submits them to the node, a bounded number per turn.
 
-use ipc::{
-    message::{Request, cpg},
-    server::Input,
-};
+use ipc::server::Input;
 use protocol::Instant;
 
 use super::executor::Executor;
@@ -90,11 +87,5 @@ fn detect_stream(now: Instant, inputs: &[Input], executor: &mut Executor<'_>) {
 /// Whether this request is a multicast. It waits for the token, and the client does not wait for a
 /// reply.
 fn is_multicast(input: &Input) -> bool {
-    matches!(
-        input,
-        Input::Request {
-            request: Request::Cpg(cpg::Request::Multicast { .. }),
-            ..
-        }
-    )
+    matches!(input, Input::Request { request, .. } if !request.has_reply())
 }

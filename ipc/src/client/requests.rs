@@ -135,7 +135,8 @@ impl Requests {
         self.stream.pause(Duration::ZERO)
     }
 
-    fn may_send(&self, urgency: Urgency) -> bool {
+    /// Whether flow control allows such a request. If so, [`Sent::NotNow`] means a lack of room.
+    pub fn may_send(&self, urgency: Urgency) -> bool {
         let flow_control = match &self.channel {
             Channel::Ring(ring) => ring.flow_control(),
             Channel::Socket(socket) => socket.flow_control(),

@@ -1,9 +1,9 @@
 //! The evs service's messages: extended virtual synchrony for clients.
 //!
 //! The layouts are those of corosync's evs service over libqb (version 1.99, the last one that had
-//! it), with one addition. A configuration change also contains its kind and its ring id, in bytes
-//! that were always zero before. Clients that do not know the addition read the same fields as
-//! before.
+//! it), with two additions. A configuration change also contains its kind and its ring id, in bytes
+//! that were always zero before. Clients that do not know this read the same fields as before. And
+//! the requests from id 5 on let a client multicast without waiting for replies.
 
 pub(crate) mod codec;
 #[cfg(test)]
@@ -96,6 +96,26 @@ pub enum Request {
     },
     /// Id 4: request the members of the latest configuration.
     MembershipGet,
+    /// Id 5: ask whether this client may use the next two requests. They have no reply that could
+    /// report a missing right, or a daemon that does not know them. A client is disconnected when
+    /// it loses the right, so it asks once.
+    StreamCheck,
+    /// Id 6: as [`Request::MulticastJoined`], without a reply. An invalid message is dropped.
+    StreamJoined {
+        /// As in [`Request::MulticastJoined`].
+        guarantee: u32,
+        /// The payload.
+        message: Bytes,
+    },
+    /// Id 7: the same for [`Request::MulticastGroups`].
+    StreamGroups {
+        /// As in [`Request::MulticastJoined`].
+        guarantee: u32,
+        /// The groups that receive the message.
+        groups: Vec<Group>,
+        /// The payload.
+        message: Bytes,
+    },
 }
 
 impl Request {
@@ -104,7 +124,12 @@ impl Request {
         matches!(
             self,
             Self::MulticastJoined { .. } | Self::MulticastGroups { .. }
-        )
+        ) || !self.has_reply()
+    }
+
+    /// Whether the client waits for a reply.
+    pub fn has_reply(&self) -> bool {
+        !matches!(self, Self::StreamJoined { .. } | Self::StreamGroups { .. })
     }
 }
 
@@ -115,6 +140,7 @@ pub struct Multicast<'a> {
     guarantee: u32,
     groups: Option<&'a [Group]>,
     pieces: &'a [&'a [u8]],
+    has_reply: bool,
 }
 
 impl<'a> Multicast<'a> {
@@ -125,6 +151,7 @@ impl<'a> Multicast<'a> {
             guarantee,
             groups: None,
             pieces,
+            has_reply: true,
         }
     }
 
@@ -134,6 +161,16 @@ impl<'a> Multicast<'a> {
             guarantee,
             groups: Some(groups),
             pieces,
+            has_reply: true,
+        }
+    }
+
+    /// The same as a [`Request::StreamJoined`] or [`Request::StreamGroups`].
+    #[must_use]
+    pub fn streamed(self) -> Self {
+        Self {
+            has_reply: false,
+            ..self
         }
     }
 
@@ -156,6 +193,8 @@ pub enum Reply {
     MulticastJoined(CsError),
     /// The result of [`Request::MulticastGroups`].
     MulticastGroups(CsError),
+    /// The result of [`Request::StreamCheck`].
+    StreamCheck(CsError),
     /// The latest configuration, transitional or regular.
     MembershipGet {
         /// The id of the daemon's node.

@@ -53,6 +53,8 @@ pub(super) struct Connection {
     /// When to try again to send the queued events. `None` if there are none.
     retry: Option<Retry>,
     pace: Pace,
+    /// Whether it has sent a multicast that has no reply.
+    has_streamed: bool,
     /// The flow-control value for all clients, see
     /// [`Server::set_flow_control`](super::Server::set_flow_control).
     flow_control: u32,
@@ -243,6 +245,7 @@ impl Connection {
             unfinished: Unfinished::default(),
             retry: None,
             pace: Pace::default(),
+            has_streamed: false,
             flow_control: 0,
             flow_control_own: 0,
             figures,
@@ -285,8 +288,9 @@ impl Connection {
     /// Whether flow control keeps the server from reading this client's multicasts.
     pub(super) fn is_held(&self) -> bool {
         // Otherwise each of many slowed clients could still add the megabyte that is in its ring.
-        // A client of evs waits for the reply to its only multicast.
-        let is_slowed = self.is_slowed_by_flow_control() && self.peer.service == Service::Cpg;
+        // A client of evs that does not stream waits for the reply to its only multicast.
+        let may_stream = self.peer.service == Service::Cpg || self.has_streamed;
+        let is_slowed = self.is_slowed_by_flow_control() && may_stream;
         self.flow_control != 0 || self.flow_control_own != 0 || is_slowed
     }
 
@@ -313,6 +317,7 @@ impl Connection {
 
     /// The server has accepted this multicast from the client.
     pub(super) fn count_multicast(&mut self, request: &Request, bytes: usize) {
+        self.has_streamed |= !request.has_reply();
         let cost = bytes + EVENT_OVERHEAD_BYTES;
         if !self.queue.is_empty() {
             self.pace.count_multicast(cost);
@@ -436,7 +441,7 @@ impl Connection {
                     )?;
                 }
                 Incoming::Request(Request::Evs(request))
-                    if self.is_slowed() && request.is_multicast() =>
+                    if self.is_slowed() && request.is_multicast() && request.has_reply() =>
                 {
                     // The client's library may not support flow control for multicasts, but it
                     // waits for this reply.

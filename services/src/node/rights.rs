@@ -321,8 +321,13 @@ pub(crate) fn rule(request: &Request) -> (Right, &'static str) {
             evs::Request::MembershipGet => (Read, "evs_membership_get"),
             evs::Request::Leave { .. } => (Read, "evs_leave"),
             evs::Request::Join { .. } => (Use, "evs_join"),
-            evs::Request::MulticastJoined { .. } => (Use, "evs_mcast_joined"),
-            evs::Request::MulticastGroups { .. } => (Use, "evs_mcast_groups"),
+            evs::Request::StreamCheck => (Use, "evs_mcast_joined or evs_mcast_groups"),
+            evs::Request::MulticastJoined { .. } | evs::Request::StreamJoined { .. } => {
+                (Use, "evs_mcast_joined")
+            }
+            evs::Request::MulticastGroups { .. } | evs::Request::StreamGroups { .. } => {
+                (Use, "evs_mcast_groups")
+            }
         },
         Request::Quorum(request) => match request {
             quorum::Request::GetQuorate => (Read, "quorum_getquorate"),

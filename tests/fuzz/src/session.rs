@@ -179,10 +179,7 @@ impl Node {
                 {
                     *group = cpg::GroupName::new(name);
                 }
-                let silent = matches!(
-                    request,
-                    Request::Cpg(ipc::message::cpg::Request::Multicast { .. })
-                );
+                let silent = !request.has_reply();
                 // They wait for an ordered message, or for something that the daemon does.
                 let later = matches!(
                     request,

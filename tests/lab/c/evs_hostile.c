@@ -5,6 +5,7 @@
  * The exit status is 0 if all results were as documented. A daemon must be running. The case "restart" prints
  * "ready" when the daemon should be killed, and "dead" when it should be started again.
  */
+#define _GNU_SOURCE
 #include <errno.h>
 #include <poll.h>
 #include <pthread.h>
@@ -15,6 +16,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/socket.h>
 #include <sys/time.h>
 #include <sys/wait.h>
 #include <time.h>
@@ -447,6 +449,42 @@ static void restart(void)
 	CHECK(evs_finalize(idle) == CS_OK && evs_finalize(other) == CS_OK);
 }
 
+/* While the daemon is stopped, a call that waited for its reply would not return. */
+static void streams(void)
+{
+	evs_handle_t listener = joined(), sender = joined();
+	CHECK(say(sender, 0) == CS_OK);
+	wait_delivered(listener, 1);
+
+	int fd;
+	struct ucred daemon;
+	socklen_t length = sizeof daemon;
+	CHECK(evs_fd_get(sender, &fd) == CS_OK);
+	CHECK(getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &daemon, &length) == 0 && daemon.pid > 0);
+	CHECK(kill(daemon.pid, SIGSTOP) == 0);
+	struct iovec piece = { "groups", 6 };
+	for (int i = 0; i < 50; i++) {
+		CHECK(say(sender, 1) == CS_OK);
+		CHECK(evs_mcast_groups(sender, EVS_TYPE_SAFE, &group, 1, &piece, 1) == CS_OK);
+	}
+	CHECK(kill(daemon.pid, SIGCONT) == 0);
+
+	/* A full queue of requests is no error. Nobody has joined this group. */
+	static char large[600000];
+	static const struct evs_group other = { "other" };
+	for (int i = 0; i < 4; i++)
+		CHECK(evs_mcast_groups(sender, EVS_TYPE_AGREED, &other, 1, &(struct iovec){ large, sizeof large }, 1) == CS_OK);
+
+	/* Neither a leave nor the end of the connection overtakes a message. */
+	CHECK(evs_leave(sender, &group, 1) == CS_OK);
+	CHECK(say(sender, 1000) == CS_OK);
+	CHECK(evs_mcast_groups(sender, EVS_TYPE_AGREED, &group, 1, &piece, 1) == CS_OK);
+	CHECK(evs_finalize(sender) == CS_OK);
+	wait_delivered(listener, 102);
+	CHECK(delivered_bytes == 50 * 7 + 6);
+	CHECK(evs_finalize(listener) == CS_OK);
+}
+
 static const struct {
 	const char *name;
 	void (*run)(void);
@@ -454,6 +492,7 @@ static const struct {
 	{ "limits", limits },       { "sizes", sizes },         { "finalized", finalized },
 	{ "dispatches", dispatches }, { "in_callbacks", in_callbacks }, { "forks", forks },
 	{ "signalled", signalled }, { "threads", threads },     { "restart", restart },
+	{ "streams", streams },
 };
 
 int main(int argc, char **argv)

@@ -26,10 +26,15 @@ messages! {
     MulticastJoined { guarantee, message } as MulticastJoinedRequest = MULTICAST_JOINED;
     MulticastGroups { guarantee, groups, message } as MulticastGroupsRequest = MULTICAST_GROUPS;
     MembershipGet {} as () = 4;
+    StreamCheck {} as () = 5;
+    StreamJoined { guarantee, message } as MulticastJoinedRequest = STREAM_JOINED;
+    StreamGroups { guarantee, groups, message } as MulticastGroupsRequest = STREAM_GROUPS;
 }
 
 const MULTICAST_JOINED: i32 = 2;
 const MULTICAST_GROUPS: i32 = 3;
+const STREAM_JOINED: i32 = 6;
+const STREAM_GROUPS: i32 = 7;
 const DELIVER: i32 = 0;
 const CONFIGURATION: i32 = 1;
 
@@ -88,25 +93,34 @@ pub(crate) const DELIVER_HEAD_BYTES: usize = size_of::<ResponseHead<DeliverEvent
 
 /// Whether requests with this id are multicasts.
 pub(crate) fn is_multicast(id: i32) -> bool {
-    matches!(id, MULTICAST_JOINED | MULTICAST_GROUPS)
+    matches!(
+        id,
+        MULTICAST_JOINED | MULTICAST_GROUPS | STREAM_JOINED | STREAM_GROUPS
+    )
 }
 
 impl Encode for Multicast<'_> {
     fn encode(&self, sink: &mut impl Sink) {
         let bytes = self.payload_bytes();
+        let id = match (self.groups, self.has_reply) {
+            (None, true) => MULTICAST_JOINED,
+            (Some(_), true) => MULTICAST_GROUPS,
+            (None, false) => STREAM_JOINED,
+            (Some(_), false) => STREAM_GROUPS,
+        };
         if let Some(groups) = self.groups {
             let mut body = MulticastGroupsRequest::new_zeroed();
             body.guarantee.store(&self.guarantee);
             body.message.bytes.store(&bytes);
             body.groups.entries.store(&groups.len());
             let tail_bytes = bytes.saturating_add(groups.len() * Group::BYTES);
-            RequestHead::new(MULTICAST_GROUPS, body, tail_bytes).put(sink);
+            RequestHead::new(id, body, tail_bytes).put(sink);
             groups.iter().for_each(|group| sink.put(&group.0));
         } else {
             let mut body = MulticastJoinedRequest::new_zeroed();
             body.guarantee.store(&self.guarantee);
             body.message.bytes.store(&bytes);
-            RequestHead::new(MULTICAST_JOINED, body, bytes).put(sink);
+            RequestHead::new(id, body, bytes).put(sink);
         }
         self.pieces.iter().for_each(|piece| sink.put(piece));
     }
@@ -119,6 +133,7 @@ impl Encode for Reply {
             Self::Leave(error) => put_status(3, *error, sink),
             Self::MulticastJoined(error) => put_status(4, *error, sink),
             Self::MulticastGroups(error) => put_status(5, *error, sink),
+            Self::StreamCheck(error) => put_status(7, *error, sink),
             Self::MembershipGet { local, members } => {
                 let mut body = MembershipReply::new_zeroed();
                 body.local.store(local);
@@ -138,8 +153,13 @@ pub(crate) fn decode_reply(
     Ok(match request {
         Request::Join { .. } => Reply::Join(error),
         Request::Leave { .. } => Reply::Leave(error),
-        Request::MulticastJoined { .. } => Reply::MulticastJoined(error),
-        Request::MulticastGroups { .. } => Reply::MulticastGroups(error),
+        Request::StreamCheck => Reply::StreamCheck(error),
+        Request::MulticastJoined { .. } | Request::StreamJoined { .. } => {
+            Reply::MulticastJoined(error)
+        }
+        Request::MulticastGroups { .. } | Request::StreamGroups { .. } => {
+            Reply::MulticastGroups(error)
+        }
         Request::MembershipGet => {
             let body: &MembershipReply = reader.take()?;
             Reply::MembershipGet {

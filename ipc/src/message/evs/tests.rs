@@ -49,6 +49,30 @@ fn requests_are_read_at_corosyncs_offsets_and_padding_is_ignored() {
                 message: payload(),
             },
         ),
+        (Fixture::request(5, 16), Request::StreamCheck),
+        (
+            Fixture::request(6, 43)
+                .u32(24, 3)
+                .u64(32, 3)
+                .bytes(40, b"abc"),
+            Request::StreamJoined {
+                guarantee: 3,
+                message: payload(),
+            },
+        ),
+        (
+            Fixture::request(7, 83)
+                .u32(24, 2)
+                .u64(32, 3)
+                .u64(40, 1)
+                .bytes(48, &b.0)
+                .bytes(80, b"abc"),
+            Request::StreamGroups {
+                guarantee: 2,
+                groups: vec![b],
+                message: payload(),
+            },
+        ),
         (
             Fixture::request(3, 83)
                 .u32(24, 2)
@@ -146,7 +170,7 @@ fn a_count_or_length_beyond_the_message_is_refused() {
 
 #[test]
 fn an_id_that_the_service_does_not_have_is_unknown() {
-    for id in [5, 99, u32::MAX] {
+    for id in [8, 99, u32::MAX] {
         assert_eq!(
             Fixture::request(id, 24).decode(Service::Evs),
             Ok(Incoming::Request(message::Request::Unknown))

@@ -95,7 +95,7 @@ fn is_refused(service: Service, request: &Request, uid: u32, gid: u32) -> bool {
         .any(|effect| matches!(effect, Effect::Denied(_)));
     if refused {
         let refusal = Reply::Refused(CsError::Access);
-        let expected = if has_reply(request) {
+        let expected = if request.has_reply() {
             vec![&refusal]
         } else {
             vec![]
@@ -125,7 +125,7 @@ fn every_request_of_every_service_needs_its_right() {
                 (Service::Cpg, 1 | 3..=8 | 1000) => Right::Read,
                 (Service::Cpg, 0 | 2 | 11 | 12) => Right::Use,
                 (Service::Evs, 1 | 4) => Right::Read,
-                (Service::Evs, 0 | 2 | 3) => Right::Use,
+                (Service::Evs, 0 | 2 | 3 | 5..=7) => Right::Use,
                 (Service::Quorum, 0..=4) => Right::Read,
                 (Service::Votequorum, 0 | 3 | 4) => Right::Read,
                 (Service::Votequorum, 1 | 2 | 5..=9) => Right::Manage,

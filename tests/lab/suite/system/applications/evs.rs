@@ -22,6 +22,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [CCompiler] survivors_of_a_killed_node_see_the_same_messages_and_configurations_and_its_return,
         [CCompiler] limits_are_as_documented,
         [CCompiler] messages_of_no_bytes_of_the_most_and_of_one_more,
+        [CCompiler] multicasts_do_not_wait_for_the_daemon_and_keep_their_order,
         [CCompiler] a_handle_that_was_finalised_is_a_bad_handle,
         [CCompiler] each_way_to_dispatch_does_what_it_says,
         [CCompiler] callbacks_may_finalise_their_own_handle_and_call_everything,
@@ -180,6 +181,10 @@ fn limits_are_as_documented() {
 
 fn messages_of_no_bytes_of_the_most_and_of_one_more() {
     hostile("sizes");
+}
+
+fn multicasts_do_not_wait_for_the_daemon_and_keep_their_order() {
+    hostile("streams");
 }
 
 fn a_handle_that_was_finalised_is_a_bad_handle() {
