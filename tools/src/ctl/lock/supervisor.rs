@@ -13,7 +13,7 @@ use std::{
 
 use rustix::{
     io::Errno,
-    process::{self, Pid, Signal, WaitOptions, WaitStatus},
+    process::{self, Pid, Signal, WaitId, WaitIdOptions, WaitOptions, WaitStatus},
     time::{ClockId, clock_gettime},
 };
 use signal_hook::{
@@ -288,8 +288,13 @@ pub(super) fn terminal_group(pid: Pid) -> Option<Pid> {
     ProcessStat::read(pid).filter(|it| it.has_terminal)?.group
 }
 
-/// The children of each process, including those that have ended and are not reaped.
+/// The children of each process, including those that have ended and are not reaped. Empty if
+/// this process has none: it then has no descendants, and the scan is slow on a large machine.
 fn children() -> io::Result<HashMap<Pid, Vec<ProcessStat>>> {
+    let look = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    if matches!(process::waitid(WaitId::All, look), Err(Errno::CHILD)) {
+        return Ok(HashMap::new());
+    }
     let pids =
         fs::read_dir("/proc")?.filter_map(|entry| parse_pid(entry.ok()?.file_name().to_str()?));
     let mut children: HashMap<Pid, Vec<ProcessStat>> = HashMap::new();
