@@ -177,6 +177,10 @@ impl HistoryFiles {
         let mut is_long = false;
         let mut has_begun = false;
         for number in segments {
+            if !has_begun && self.ends_before(number, since) {
+                is_late = false;
+                continue;
+            }
             let Ok(file) = File::open(self.path(number)) else {
                 continue;
             };
@@ -220,18 +224,36 @@ impl HistoryFiles {
         }
     }
 
+    /// Whether a segment has only rows before the range. That is unknown if the clock was set back
+    /// between its ends.
+    fn ends_before(&self, number: u64, since: Since) -> bool {
+        let first = || {
+            let mut row = Vec::new();
+            let file = File::open(self.path(number)).ok()?.take(ROW_BYTES_MAX);
+            BufReader::new(file).read_until(b'\n', &mut row).ok()?;
+            time_of(&row)
+        };
+        let last = self.last_row_of(number).and_then(|row| time_of(&row));
+        last.is_some_and(|last| {
+            !since.includes(last) && first().is_some_and(|first| first.time_ms <= last.time_ms)
+        })
+    }
+
     /// The last whole row, if there is one.
     pub(super) fn last_row(&self) -> Option<Vec<u8>> {
-        self.segments().ok()?.into_iter().rev().find_map(|number| {
-            let mut file = File::open(self.path(number)).ok()?;
-            let from = file.metadata().ok()?.len().saturating_sub(ROW_BYTES_MAX);
-            file.seek(SeekFrom::Start(from)).ok()?;
-            let mut end = Vec::new();
-            file.take(ROW_BYTES_MAX).read_to_end(&mut end).ok()?;
-            let mut rows = end.split_inclusive(|byte| *byte == b'\n').rev();
-            rows.find(|row| row.ends_with(b"}\n") && time_of(row).is_some())
-                .map(<[u8]>::to_vec)
-        })
+        let mut segments = self.segments().ok()?.into_iter().rev();
+        segments.find_map(|number| self.last_row_of(number))
+    }
+
+    fn last_row_of(&self, number: u64) -> Option<Vec<u8>> {
+        let mut file = File::open(self.path(number)).ok()?;
+        let from = file.metadata().ok()?.len().saturating_sub(ROW_BYTES_MAX);
+        file.seek(SeekFrom::Start(from)).ok()?;
+        let mut end = Vec::new();
+        file.take(ROW_BYTES_MAX).read_to_end(&mut end).ok()?;
+        let mut rows = end.split_inclusive(|byte| *byte == b'\n').rev();
+        rows.find(|row| row.ends_with(b"}\n") && time_of(row).is_some())
+            .map(<[u8]>::to_vec)
     }
 
     /// Records that this run still lasts. The file is overwritten in place, so that it is never
@@ -495,6 +517,25 @@ mod tests {
             found.iter().map(|event| event.time_ms).collect::<Vec<_>>(),
             [50, 950, 60]
         );
+    }
+
+    #[test]
+    fn a_segment_that_ends_before_the_range_is_not_read_unless_its_clock_went_back() {
+        let (_directory, history) = history(1 << 20);
+        fs::create_dir(&history.directory).expect("created");
+        // Reading the first segment would find the row at 9,000, and begin the range there.
+        let segments = [[10, 9_000, 20], [30, 40, 50], [60, 70, 5], [6, 80, 90]];
+        for (number, times) in (2..).zip(segments) {
+            fs::write(history.path(number), times.map(row).concat()).expect("written");
+        }
+        for (from, expected) in [
+            (50, &[50, 60, 70, 5, 6, 80, 90][..]),
+            (65, &[70, 5, 6, 80, 90]),
+            (91, &[]),
+        ] {
+            let log = history.read(since(from), usize::MAX);
+            assert_eq!((&times(&log.rows)[..], log.is_cut), (expected, false));
+        }
     }
 
     #[test]
