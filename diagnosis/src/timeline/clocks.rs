@@ -4,7 +4,7 @@
 //! moments that they share: the present, and the installation of each ring. Only a time in which no
 //! daemon ran is taken from the system clocks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::{Event, EventKind, NodeState, RingId};
 
@@ -86,23 +86,7 @@ pub(super) fn correct<'a>(
         }
     }
     let mut corrected = Corrected::default();
-    let mut rings = BTreeMap::new();
-    let mut refinements = 0;
-    loop {
-        let mut has_changed = false;
-        refinements += 1;
-        for run in &mut runs {
-            let was_placed = run.is_placed();
-            has_changed |= run.place(&mut rings);
-            if run.is_placed() && !was_placed {
-                refinements = 0;
-            }
-        }
-        let is_stuck = !has_changed || refinements > REFINEMENTS_MAX;
-        if is_stuck && !bridge(&mut runs, &mut corrected.unconfirmed_before) {
-            break;
-        }
-    }
+    place_all(&mut runs, &mut corrected.unconfirmed_before);
     for run in runs.into_iter().rev() {
         let times = corrected.times.entry(run.node).or_default();
         times.extend(run.times);
@@ -117,11 +101,57 @@ pub(super) fn correct<'a>(
     corrected
 }
 
+/// Places all runs. A history can have thousands, so each round looks only at those for which
+/// something has changed.
+fn place_all(runs: &mut [RunClock<'_>], unconfirmed_before: &mut Option<Time>) {
+    let mut witnesses = BTreeMap::<RingId, Vec<usize>>::new();
+    for (index, run) in runs.iter().enumerate() {
+        for ring in run.rings().filter_map(|event| event.ring) {
+            witnesses.entry(ring).or_default().push(index);
+        }
+    }
+    let mut outdated: BTreeSet<_> = (0..runs.len()).collect();
+    // The runs that are not placed, but the next one of their node is, or there is none.
+    let is_latest = |run: &usize| *run == 0 || runs[run - 1].node != runs[*run].node;
+    let mut bridgeable: BTreeSet<_> = (0..runs.len()).filter(is_latest).collect();
+    let mut rings = BTreeMap::new();
+    let mut refinements = 0;
+    loop {
+        refinements += 1;
+        let mut from = 0;
+        while let Some(&index) = outdated.range(from..).next() {
+            outdated.remove(&index);
+            from = index + 1;
+            let was_placed = runs[index].is_placed();
+            for ring in runs[index].place(&mut rings) {
+                outdated.extend(&witnesses[&ring]);
+            }
+            if runs[index].is_placed() && !was_placed {
+                refinements = 0;
+                bridgeable.remove(&index);
+                if runs.get(index + 1).is_some_and(|it| !it.is_placed()) {
+                    bridgeable.insert(index + 1);
+                }
+            }
+        }
+        if outdated.is_empty() || refinements > REFINEMENTS_MAX {
+            let Some(bridged) = bridge(runs, &bridgeable, unconfirmed_before) else {
+                return;
+            };
+            outdated.insert(bridged);
+        }
+    }
+}
+
 /// Ties one more run to the next one of its node, by its system clock. Of several, it takes one
-/// that most others agree with. Returns whether there was one.
-fn bridge(runs: &mut [RunClock<'_>], unconfirmed_before: &mut Option<Time>) -> bool {
-    let unplaced = (0..runs.len()).filter(|run| !runs[*run].is_placed());
-    let estimates: Vec<_> = unplaced.filter_map(|run| estimate(runs, run)).collect();
+/// that most others agree with. Returns its index, if there was one.
+fn bridge(
+    runs: &mut [RunClock<'_>],
+    candidates: &BTreeSet<usize>,
+    unconfirmed_before: &mut Option<Time>,
+) -> Option<usize> {
+    let estimates = candidates.iter().filter_map(|run| estimate(runs, *run));
+    let estimates: Vec<_> = estimates.collect();
     // A run that has outlived another one also knows when that one's last ring was formed.
     let mut formed = BTreeMap::<Option<RingId>, Vec<Time>>::new();
     for estimate in &estimates {
@@ -142,16 +172,14 @@ fn bridge(runs: &mut [RunClock<'_>], unconfirmed_before: &mut Option<Time>) -> b
         })
     };
     let rank = |it: &&Estimate| (support(it).map(|ring| (ring.clocks, ring.time)), it.origin);
-    let Some(best) = estimates.iter().max_by_key(rank) else {
-        return false;
-    };
+    let best = estimates.iter().max_by_key(rank)?;
     if !support(best).is_some_and(|support| support.is_majority) {
         // The other runs take their times from this one, and their nodes may have restarted later.
         let last_restart = estimates.iter().filter_map(|it| it.restart).max();
         *unconfirmed_before = last_restart.max(*unconfirmed_before);
     }
     runs[best.run].origin = Some(best.origin);
-    true
+    Some(best.run)
 }
 
 /// How many system clocks agree on the time of a run's last ring, including its own.
@@ -206,23 +234,23 @@ impl RunClock<'_> {
     }
 
     /// Computes the times of the events from the end backwards. A monotonic clock can miss time but
-    /// not invent it, so the earliest time for a ring is right. Returns whether the time of a ring
-    /// has changed.
-    fn place(&mut self, known: &mut BTreeMap<RingId, Time>) -> bool {
+    /// not invent it, so the earliest time for a ring is right. Returns the rings whose times have
+    /// changed.
+    fn place(&mut self, known: &mut BTreeMap<RingId, Time>) -> Vec<RingId> {
         let by_ring = |event: &Event| Some(*known.get(&event.ring?)? - uptime(event));
         let Some(mut origin) = self.origin.or_else(|| self.rings().rev().find_map(by_ring)) else {
-            return false;
+            return Vec::new();
         };
         self.times.clear();
         self.freezes.clear();
-        let mut has_changed = false;
+        let mut changed = Vec::new();
         let mut before = End::Open;
         for (index, event) in self.events.iter().enumerate().rev() {
             if let Some(ring) = self.ring_at(index) {
                 let own = origin + uptime(event);
                 if known.get(&ring).is_none_or(|&formed| own + SKEW < formed) {
                     known.insert(ring, own);
-                    has_changed = true;
+                    changed.push(ring);
                 }
                 let formed = known[&ring];
                 let missed = own - formed;
@@ -243,6 +271,31 @@ impl RunClock<'_> {
             self.times.push(origin + uptime(event));
         }
         self.times.reverse();
-        has_changed
+        changed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_of_very_many_runs_is_placed_by_the_next() {
+        // With a look at all runs for each of them, this would take minutes.
+        let event = |run| Event {
+            node: 1,
+            run,
+            time_ms: 10_000 * run,
+            monotonic_ms: 5,
+            ..Event::default()
+        };
+        let state = NodeState {
+            node: 1,
+            events: (1..=50_000).map(event).collect(),
+            ..NodeState::default()
+        };
+        let times = &correct([&state].into_iter(), None).times[&1];
+        let expected = state.events.iter().map(|it| Time::unix(it.time_ms));
+        assert!(times.iter().copied().eq(expected));
     }
 }
