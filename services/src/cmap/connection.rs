@@ -26,10 +26,6 @@ pub(super) const ITERATIONS_MAX: usize = 64;
 /// Maximum number of trackings that one connection may have open.
 pub(super) const TRACKINGS_MAX: usize = 128;
 
-/// Maximum number of trackings of one connection that the same key may match. Each of them gets an
-/// event with the key's old and new value.
-pub(super) const OVERLAPS_MAX: usize = 8;
-
 /// An iteration over the keys. It sees changes that are made while it is open.
 #[derive(Debug)]
 struct KeyIteration {
@@ -128,8 +124,7 @@ impl Connection {
     /// Starts to send changes to the client, under `handle`.
     ///
     /// # Errors
-    /// `track_type` is not valid, or the connection already has [`TRACKINGS_MAX`], or
-    /// [`OVERLAPS_MAX`] for one of the keys.
+    /// `track_type` is not valid, or the connection already has [`TRACKINGS_MAX`].
     pub(super) fn track(
         &mut self,
         handle: u64,
@@ -152,31 +147,11 @@ impl Connection {
             track_type,
             instance,
         };
-        if self.trackings.len() >= TRACKINGS_MAX || self.overlaps(&tracking) >= OVERLAPS_MAX {
+        if self.trackings.len() >= TRACKINGS_MAX {
             return Err(CsError::NoResources);
         }
         self.trackings.insert(handle, tracking);
         Ok(handle)
-    }
-
-    /// The largest number of trackings that match the same key as this new one.
-    fn overlaps(&self, new: &Tracking) -> usize {
-        // Between the names of two trackings, no tracking starts to match. So these names are
-        // enough.
-        let names = self
-            .trackings
-            .values()
-            .map(|tracking| tracking.name.as_bytes());
-        let common = names
-            .filter(|name| new.covers(name))
-            .chain([new.name.as_bytes()]);
-        let matching = |name: &[u8]| {
-            self.trackings
-                .values()
-                .filter(|tracking| tracking.covers(name))
-                .count()
-        };
-        common.map(matching).max().unwrap_or(0)
     }
 
     /// Ends a tracking and returns the client's own number for it.

@@ -395,30 +395,17 @@ fn a_connection_has_a_bounded_number_of_iterations_and_trackings_and_they_die_wi
 }
 
 #[test]
-fn one_key_has_few_trackings_on_a_connection_however_they_are_named() {
+fn all_trackings_of_a_connection_may_be_for_one_key() {
     let mut desk = Desk::new();
-    let name = "test.long";
-    for end in 0..OVERLAPS_MAX {
-        desk.track(A, &name[..end], track::ALL, 5).expect("room");
-    }
-    for name in [name, "test.longer", ""] {
-        assert_eq!(
-            desk.track(A, name, track::ALL, 5),
-            Err(CsError::NoResources),
-            "{name}"
-        );
-    }
-    assert!(
-        desk.track(A, "tesu.", track::ALL, 5).is_ok(),
-        "fewer match this key"
-    );
-    assert!(
-        desk.track(B, name, track::ALL, 5).is_ok(),
-        "others have their own"
-    );
-    desk.set(B, name, 1u8);
-    assert_eq!(desk.told().len(), OVERLAPS_MAX + 1);
+    let mut track = || desk.track(A, "test.x", track::ALL, 5);
+    assert!((0..TRACKINGS_MAX).all(|_| track().is_ok()));
+    assert_eq!(track(), Err(CsError::NoResources));
+    desk.set(B, "test.x", 1u8);
+    assert_eq!(desk.told().len(), TRACKINGS_MAX);
 }
+
+/// The trackings of one connection in the next tests.
+const TRACKINGS: usize = 8;
 
 #[test]
 fn more_connections_give_a_user_no_more_trackings() {
@@ -428,7 +415,7 @@ fn more_connections_give_a_user_no_more_trackings() {
             let client = ClientId(number);
             desk.cmap.connect(client, user);
             desk.ask(client, Request::SetCurrentMap { map });
-            (0..OVERLAPS_MAX)
+            (0..TRACKINGS)
                 .filter(|_| desk.track(client, "stats.", track::ALL, 5).is_ok())
                 .count()
         };
@@ -440,7 +427,7 @@ fn more_connections_give_a_user_no_more_trackings() {
         );
         assert_eq!(
             [track(70, Some(1001)), track(71, None), track(72, None)],
-            [OVERLAPS_MAX; 3]
+            [TRACKINGS; 3]
         );
     }
 }
@@ -448,7 +435,7 @@ fn more_connections_give_a_user_no_more_trackings() {
 #[test]
 fn notifications_without_end_let_other_work_pass_and_keep_their_order() {
     let mut desk = Desk::new();
-    for _ in 0..OVERLAPS_MAX {
+    for _ in 0..TRACKINGS {
         desk.track(A, "test.", track::ALL, 5).expect("room");
     }
     const KEYS: usize = 2000;
@@ -460,7 +447,7 @@ fn notifications_without_end_let_other_work_pass_and_keep_their_order() {
     desk.cmap.publish(&mut desk.out);
     let mut told = desk.told();
     assert!(
-        (1..=EFFECTS_MAX + OVERLAPS_MAX).contains(&told.len()),
+        (1..=EFFECTS_MAX + TRACKINGS).contains(&told.len()),
         "{}",
         told.len()
     );
@@ -469,7 +456,7 @@ fn notifications_without_end_let_other_work_pass_and_keep_their_order() {
         Some(Instant::ZERO),
         "there is more"
     );
-    while told.len() < KEYS * OVERLAPS_MAX {
+    while told.len() < KEYS * TRACKINGS {
         desk.cmap.publish(&mut desk.out);
         let next = desk.told();
         assert!(!next.is_empty(), "{} of all are told", told.len());
