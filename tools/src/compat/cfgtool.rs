@@ -213,8 +213,15 @@ fn addresses(daemon: &Daemon, nodeid: &str, json: bool) -> Result<u8, Failure> {
 
 fn reload(daemon: &Daemon) -> Result<u8, Failure> {
     let cfg = connect(daemon)?;
+    // An error of cmap does not change the outcome of the reload.
+    let cmap = daemon.cmap().ok();
+    let state = |key| {
+        let text = node_list::text(cmap.as_ref()?, key).ok()?;
+        text.filter(|text| !text.is_empty())
+    };
+    let votes_wait_for = || last_reload::votes_wait_for(cmap.as_ref()?).ok()?;
     writeln!(io::stdout(), "Reloading corosync.conf...")?;
-    if let Some(force) = state(daemon, "runtime.quorum.forced") {
+    if let Some(force) = state("runtime.quorum.forced") {
         crate::say(&format!("Before this reload: {force}"));
     }
     cfg.reload().map_err(|error| {
@@ -225,7 +232,9 @@ fn reload(daemon: &Daemon) -> Result<u8, Failure> {
             }
             Error::Service(CsError::InvalidParam | CsError::FailedOperation) => {
                 // Without the reasons, this is the message of corosync's tool.
-                let refusals = daemon.cmap().and_then(|map| last_reload::refusals(&map));
+                let refusals = cmap
+                    .as_ref()
+                    .and_then(|map| last_reload::refusals(map).ok());
                 let reasons = list_rejections(&refusals.unwrap_or_default());
                 refused.message += format!("\n{reasons}").trim_end();
             }
@@ -233,38 +242,27 @@ fn reload(daemon: &Daemon) -> Result<u8, Failure> {
         }
         refused
     })?;
-    if let Some(nodes) = state(daemon, "config.reload_differs_on") {
+    if let Some(nodes) = state("config.reload_differs_on") {
         crate::say(&format!(
             "Not applied yet. Nodes that lack this node's file: {nodes}. It takes effect when \
              all members have it."
         ));
-    } else if let Some(waiting) = votes_wait_for(daemon) {
+    } else if let Some(waiting) = votes_wait_for() {
         crate::say(&format!(
             "The votes of the file are not in effect yet: {waiting}"
         ));
     }
-    if let Some(nodes) = state(daemon, "config.reload_waits_for") {
+    if let Some(nodes) = state("config.reload_waits_for") {
         crate::say(&format!(
             "Removed nodes are still running, and lose their votes: {nodes}. Stop corosync on them; \
              the files are then reloaded once more."
         ));
     }
-    if let Some(tie) = state(daemon, "runtime.quorum.lost_tie") {
+    if let Some(tie) = state("runtime.quorum.lost_tie") {
         crate::say(&format!("No quorum: {tie}"));
     }
     writeln!(io::stdout(), "Done")?;
     Ok(0)
-}
-
-/// An error here does not change the outcome of the reload.
-fn votes_wait_for(daemon: &Daemon) -> Option<String> {
-    last_reload::votes_wait_for(&daemon.cmap().ok()?).ok()?
-}
-
-/// The text of a key, if it can be read and is not empty.
-fn state(daemon: &Daemon, key: &str) -> Option<String> {
-    let text = crate::node_list::text(&daemon.cmap().ok()?, key).ok()?;
-    text.filter(|text| !text.is_empty())
 }
 
 fn reopen(daemon: &Daemon) -> Result<u8, Failure> {

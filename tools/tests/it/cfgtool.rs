@@ -75,6 +75,7 @@ fn commands_are_given_and_their_codes_are_told() {
         outcome(&daemon.tool(TOOL, &["-R"])).1,
         "Reloading corosync.conf...\nDone\n"
     );
+    assert_eq!(daemon.connections(), 2, "one to cfg and one to cmap");
     assert_eq!(
         outcome(&daemon.tool(TOOL, &["-L"])),
         (0, String::new(), String::new())

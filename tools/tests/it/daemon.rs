@@ -95,6 +95,12 @@ impl Daemon {
         self.serve(tool)
     }
 
+    /// The number of connections so far.
+    pub(crate) fn connections(&self) -> usize {
+        let stats = self.server.stats();
+        stats.clients.len() + stats.closed as usize
+    }
+
     /// The commands that the admin API has received.
     pub(crate) fn received(&self) -> Vec<api::Command> {
         self.served.lock().expect("no panic").commands.clone()
