@@ -15,6 +15,7 @@ mod claim;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
 mod holder_log;
+mod list;
 mod list_obstacle;
 mod local;
 mod message;
@@ -25,7 +26,11 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use api::{
     ClaimEnd, ClaimKind, ClaimRequest, ClaimState, Error, ErrorKind, SessionCounts, SessionEvent,
@@ -36,11 +41,10 @@ use protocol::{Instant, Member, NodeId, RingId, mutant};
 use tracing::warn;
 use votes::{TokenRecord, VoteState};
 
-pub use self::claim::OrderedClaim;
 pub(crate) use self::list_obstacle::ListObstacle;
 use self::{
     absent::AbsentHolders,
-    claim::{ClaimId, ClaimTerms},
+    claim::{ClaimId, ClaimKey, ClaimTerms},
     holder_log::{HolderChange, HolderLog},
     local::{LocalSessions, check_right},
     message::{AbsentHolder, RemainingWait, SessionMessage, SessionReport},
@@ -48,6 +52,7 @@ use self::{
     reservation::Reservation,
     table::ClaimTable,
 };
+pub use self::{claim::OrderedClaim, list::ClaimList};
 use crate::node::{
     effect::{Effect, SessionId, SessionInput},
     outbox::Outbox,
@@ -83,17 +88,6 @@ pub(crate) struct Sessions {
     unix_us: u64,
     /// The daemon has a [`ClaimList`], and must be told when that is outdated.
     is_listed: bool,
-}
-
-/// The claims of a partition at one moment.
-#[derive(Clone, Debug, Default)]
-pub struct ClaimList {
-    /// By name, and then as they will be served.
-    pub claims: Vec<OrderedClaim>,
-    /// Why this node grants no lock.
-    pub obstacle: Option<Error>,
-    /// Why the cluster may have other claims. Clients get this instead of the list.
-    pub unknown: Option<Error>,
 }
 
 /// This node's quorum at one moment.
@@ -240,10 +234,30 @@ impl Sessions {
 
     /// All claims. [`Effect::ClaimsChanged`] follows when the list is outdated.
     pub(crate) fn list(&mut self) -> ClaimList {
+        self.table.take_changed();
+        self.list_of(None)
+    }
+
+    /// As [`Self::list`], but leaves out names that have not changed since the last list.
+    pub(crate) fn list_changes(&mut self) -> ClaimList {
+        let changed = self.table.take_changed();
+        self.list_of(changed)
+    }
+
+    fn list_of(&mut self, only: Option<BTreeSet<ClaimKey>>) -> ClaimList {
         self.is_listed = true;
+        let claims = match &only {
+            Some(names) => names
+                .iter()
+                .flat_map(|name| self.table.queue(name))
+                .cloned()
+                .collect(),
+            None => self.table.iter().cloned().collect(),
+        };
         ClaimList {
             unknown: self.list_obstacle.map(Error::from),
-            claims: self.table.iter().cloned().collect(),
+            claims,
+            only,
             obstacle: self.obstacle.map(Error::from).or_else(|| self.unstored()),
         }
     }

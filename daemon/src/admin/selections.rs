@@ -1,7 +1,7 @@
 //! The answers to queries for claims, each encoded once for each change of its own claims.
 //!
-//! The loop hands out the whole list, so it does no work for any one client. Each new list is
-//! compared with the last, and only the selections that have one of the differences are outdated.
+//! The loop hands out the changes of the whole list, so it does no work for any one client. Only the
+//! selections that have one of the changed claims are outdated.
 
 use std::{
     sync::{Arc, Weak},
@@ -12,7 +12,7 @@ use api::{ClaimQuery, Claims, Error, ErrorKind};
 use bytes::Bytes;
 use services::executive::{ClaimList, OrderedClaim, Right};
 use tokio::{
-    sync::{Mutex, OnceCell, watch},
+    sync::{Mutex, OnceCell, oneshot, watch},
     time::{Instant, sleep, sleep_until},
 };
 
@@ -42,6 +42,8 @@ struct LatestList {
     list: ClaimList,
     /// Has a change if the list is outdated.
     changes: watch::Receiver<()>,
+    /// The loop hands out each change once, so its reply must outlast a request that is cancelled.
+    next: Option<oneshot::Receiver<ClaimList>>,
     selections: Vec<Weak<Selection>>,
     comparisons: WorkShare,
 }
@@ -67,6 +69,7 @@ impl Selections {
             main_loop,
             list: ClaimList::default(),
             changes,
+            next: None,
             selections: Vec::new(),
             comparisons: WorkShare::new(),
         };
@@ -147,13 +150,27 @@ impl LatestList {
             return Ok(());
         }
         self.comparisons.rest().await;
+        self.take_next().await?;
         let mut changes = self.changes.clone();
         changes.mark_unchanged();
-        let list = self.main_loop.call(Call::Claims).await?;
-        self.comparisons
-            .spend(|| outdate(&self.selections, &self.list, &list));
-        self.list = list;
+        let (reply, next) = oneshot::channel();
+        drop(self.main_loop.0.send(Call::Claims(reply)).await);
+        self.next = Some(next);
+        self.take_next().await?;
         self.changes = changes;
+        Ok(())
+    }
+
+    /// Waits for the list that the loop was asked for, if any.
+    async fn take_next(&mut self) -> Result<(), Error> {
+        let Some(next) = &mut self.next else {
+            return Ok(());
+        };
+        let next = next.await;
+        self.next = None;
+        let next = next.map_err(|_| super::stopping())?;
+        self.comparisons
+            .spend(|| update(&mut self.list, next, &self.selections));
         Ok(())
     }
 }
@@ -180,9 +197,9 @@ impl WorkShare {
     }
 }
 
-fn outdate(selections: &[Weak<Selection>], old: &ClaimList, new: &ClaimList) {
-    let concerns_all = old.obstacle != new.obstacle || old.unknown != new.unknown;
-    let differences = OrderedClaim::differences(&old.claims, &new.claims);
+fn update(list: &mut ClaimList, next: ClaimList, selections: &[Weak<Selection>]) {
+    let concerns_all = list.obstacle != next.obstacle || list.unknown != next.unknown;
+    let differences = list.update(next);
     for selection in selections.iter().filter_map(Weak::upgrade) {
         if concerns_all || differences.iter().any(|it| it.matches(&selection.query)) {
             selection.answer.send_replace(LazyAnswer::default());
@@ -196,10 +213,10 @@ fn encode(list: &ClaimList, is_root: bool, query: &ClaimQuery) -> Result<Bytes, 
     {
         return Err(error.clone());
     }
-    let selected = list.claims.iter().filter(|claim| claim.matches(query));
-    if is_root || selected.clone().count() <= USER_CLAIMS_MAX {
+    let selected = list.select(query);
+    if is_root || selected.len() <= USER_CLAIMS_MAX {
         let answer = json_line(&Claims {
-            claims: selected.map(OrderedClaim::describe).collect(),
+            claims: selected.into_iter().map(OrderedClaim::describe).collect(),
             obstacle: list.obstacle.clone(),
         });
         if is_root || answer.len() <= USER_BYTES_MAX {

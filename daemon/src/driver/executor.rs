@@ -390,7 +390,7 @@ impl<'a> Executor<'a> {
             Call::Session(session, input) => {
                 self.node.handle(now, NodeInput::Session(session, input));
             }
-            Call::Claims(reply) => drop(reply.send(self.node.claims())),
+            Call::Claims(reply) => drop(reply.send(self.node.claim_changes())),
             Call::Answer(asked, answer) => {
                 self.node
                     .handle(now, NodeInput::Done(Done::Answered(asked, answer)));

@@ -82,7 +82,7 @@ impl OrderedClaim {
     }
 
     /// The claims that only one of two lists has in this form. Both are in the order of the table.
-    pub fn differences<'a>(mut old: &'a [Self], mut new: &'a [Self]) -> Vec<&'a Self> {
+    pub(super) fn differences<'a>(mut old: &'a [Self], mut new: &'a [Self]) -> Vec<Self> {
         let position = |claim: &'a Self| (&claim.terms.key, claim.ticket, claim.id);
         let mut differences = Vec::new();
         while let ([before, old_rest @ ..], [after, new_rest @ ..]) = (old, new) {
@@ -90,14 +90,14 @@ impl OrderedClaim {
                 old = old_rest;
                 new = new_rest;
             } else if position(before) <= position(after) {
-                differences.push(before);
+                differences.push(before.clone());
                 old = old_rest;
             } else {
-                differences.push(after);
+                differences.push(after.clone());
                 new = new_rest;
             }
         }
-        differences.extend(old.iter().chain(new));
+        differences.extend(old.iter().chain(new).cloned());
         differences
     }
 

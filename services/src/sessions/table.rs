@@ -25,10 +25,15 @@ pub(super) struct ClaimTable {
     /// How many exclusive claims have each timeout, in milliseconds.
     timeouts: BTreeMap<u32, usize>,
     last_ticket: u64,
+    /// The names that have changed since [`Self::take_changed`]. `None`: any may have.
+    changed: Option<BTreeSet<ClaimKey>>,
 }
 
 /// No clock or report can raise the tickets beyond this, so they never run out.
 const TICKET_FLOOR_MAX: u64 = 1 << 55;
+
+/// With more changed names than this, copying all claims costs little more than patching a copy.
+const CHANGED_MAX: usize = 64;
 
 impl ClaimTable {
     /// The table of a new ring. Holders come first, and waiters keep their order. `last_ticket`:
@@ -83,6 +88,7 @@ impl ClaimTable {
         if self.claims.contains_key(&claim.id) {
             return;
         }
+        note_change(&mut self.changed, &claim.terms.key);
         let queue = self.queues.entry(claim.terms.key.clone()).or_default();
         if queue.is_empty() && claim.state == ClaimState::Waiting {
             self.due.insert(claim.id);
@@ -99,6 +105,7 @@ impl ClaimTable {
         let Some(OrderedClaim { ticket, terms, .. }) = self.claims.remove(&id) else {
             return;
         };
+        note_change(&mut self.changed, &terms.key);
         self.due.remove(&id);
         if terms.is_exclusive() {
             let count = self
@@ -128,8 +135,14 @@ impl ClaimTable {
         let claim = self.claims.get_mut(self.due.first()?)?;
         claim.token = Some(take_token()?);
         claim.state = ClaimState::Held;
+        note_change(&mut self.changed, &claim.terms.key);
         self.due.pop_first();
         Some(claim)
+    }
+
+    /// The names whose claims have changed since the last call. `None`: any may have.
+    pub(super) fn take_changed(&mut self) -> Option<BTreeSet<ClaimKey>> {
+        self.changed.replace(BTreeSet::new())
     }
 
     pub(super) fn get(&self, id: ClaimId) -> Option<&OrderedClaim> {
@@ -169,4 +182,11 @@ impl ClaimTable {
         }
         assert_eq!(self.claims.is_empty(), self.queues.is_empty());
     }
+}
+
+fn note_change(changed: &mut Option<BTreeSet<ClaimKey>>, key: &ClaimKey) {
+    if let Some(names) = changed {
+        names.insert(key.clone());
+    }
+    changed.take_if(|names| names.len() > CHANGED_MAX);
 }

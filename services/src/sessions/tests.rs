@@ -3,7 +3,6 @@
 use protocol::{BootId, RingSeq};
 
 use super::{
-    claim::ClaimKey,
     quota::{Account, ClaimQuota},
     *,
 };
@@ -157,4 +156,63 @@ fn busy_locks_fill_neither_the_history_nor_the_allowance_of_others() {
     assert!(admit(day, "app", 0, None).is_none());
     assert!(admit(day, "app", 0, Some(ClaimEnd::TimedOut)).is_some());
     assert!(admit(day, "root", 0, None).is_some());
+}
+
+/// Adds a claim, whose kind, owner and name follow from its number. Many numbers share a name.
+fn append(sessions: &mut Sessions, number: u64) {
+    let OrderedClaim { id, mut terms, .. } = holder(1, number);
+    Arc::make_mut(&mut terms).key = ClaimKey {
+        kind: [ClaimKind::Lock, ClaimKind::Entry][number as usize % 2],
+        owner: ["app", "root", "web"][number as usize % 3].to_owned(),
+        name: (number % 25).to_string(),
+    };
+    sessions.table.append(id, terms, 0);
+}
+
+#[test]
+fn a_list_that_is_updated_with_the_changed_names_has_all_claims() {
+    let mut sessions = Sessions::new(member(1));
+    let mut list = ClaimList::default();
+    let mut update = |sessions: &mut Sessions| {
+        let changes = sessions.list_changes();
+        let copied = changes.claims.len();
+        let differences = list.update(changes).len();
+        assert!(list.claims.iter().eq(sessions.table.iter()));
+        (copied, differences)
+    };
+    (0..300).for_each(|number| append(&mut sessions, number));
+    assert_eq!(update(&mut sessions), (300, 300));
+    append(&mut sessions, 300);
+    assert_eq!(update(&mut sessions), (3, 1), "only the claims of its name");
+    sessions.table.grant(|| Some(1)).expect("one is due");
+    assert_eq!(update(&mut sessions), (3, 2));
+    for number in [7, 157, 8] {
+        sessions.table.remove(holder(1, number).id);
+    }
+    assert_eq!(update(&mut sessions), (1, 3));
+    (301..401).for_each(|number| append(&mut sessions, number));
+    assert_eq!(update(&mut sessions), (398, 100), "too many names");
+    sessions.table = ClaimTable::merge(vec![holder(2, 1)], 0);
+    assert_eq!(update(&mut sessions), (1, 399), "a new ring");
+}
+
+#[test]
+fn a_query_selects_all_claims_that_match_it() {
+    let mut sessions = Sessions::new(member(1));
+    (0..300).for_each(|number| append(&mut sessions, number));
+    let list = sessions.list();
+    for prefix in ["", "1", "24", "9", "x"] {
+        for name in [None, Some("1"), Some("12"), Some("")] {
+            for owner in [None, Some("root")] {
+                let query = api::ClaimQuery {
+                    prefix: prefix.to_owned(),
+                    name: name.map(str::to_owned),
+                    owner: owner.map(str::to_owned),
+                    ..api::ClaimQuery::default()
+                };
+                let matching = list.claims.iter().filter(|it| it.matches(&query));
+                assert_eq!(list.select(&query), Vec::from_iter(matching), "{query:?}");
+            }
+        }
+    }
 }
