@@ -870,7 +870,9 @@ fn announce(group: &Group, change: MembershipChange<'_>, out: &mut Outbox) {
             joined,
             left,
         };
-        for &client in group.listeners() {
+        // The newest connection comes first, as in corosync. It is usually the one that has joined
+        // and waits for this event, and waking a hundred others takes milliseconds.
+        for &client in group.listeners().iter().rev() {
             out.notify(client, event.clone());
         }
     }
