@@ -86,6 +86,10 @@ impl Call {
             .transpose()?
             .flatten()
             .map(|timeout| Instant::now() + timeout);
+        // Most calls of a stream are done at once, and a notifier would cost them two system calls.
+        if let Poll::Ready(answer) = self.poll(py, Waker::noop())? {
+            return Ok(answer);
+        }
         let notifier = Arc::new(Notifier::new()?);
         let waker = Waker::from(Arc::clone(&notifier));
         loop {
