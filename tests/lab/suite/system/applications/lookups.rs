@@ -68,8 +68,9 @@ fn a_users_lists_are_paced() {
     let cluster = one_node();
     grant(&cluster, NOBODY, "read");
     let start = Instant::now();
-    let line = format!("{CURL} 'http://localhost/v1/claims?name=[1-200]'");
-    assert_eq!(as_user(&cluster, NOBODY, &line).whole_output().len(), 200);
+    // The first thousand are the burst.
+    let line = format!("{CURL} 'http://localhost/v1/claims?name=[1-1200]'");
+    assert_eq!(as_user(&cluster, NOBODY, &line).whole_output().len(), 1200);
     assert!(start.elapsed() >= Duration::from_secs(2));
 }
 
