@@ -197,7 +197,8 @@ impl Cmap {
         unix_time: Duration,
         server: ServerStats,
     ) {
-        let has_changed = self.stats.connections_changed;
+        // The daemon's values can show a connection before the node is told of it.
+        let has_changed = self.stats.connections_differ(&server);
         self.stats.handle_host_stats(now, unix_time, server);
         if self.stats_trackers().next().is_none() {
             self.tracked_stats = Tracked::default();

@@ -98,6 +98,12 @@ impl Stats {
         self.refreshed = None;
     }
 
+    /// Whether a connection has begun or ended between the daemon's last values and these.
+    pub(super) fn connections_differ(&self, server: &ServerStats) -> bool {
+        let counts = |server: &ServerStats| (server.clients.len(), server.closed);
+        counts(server) != counts(&self.world.server)
+    }
+
     /// A client of any service has connected or disconnected. If several do at once, the daemon's
     /// values have all these changes, and are needed once.
     pub(super) fn on_connection(&mut self, client: ClientId, change: ClientChange) {

@@ -501,8 +501,8 @@ fn a_client_that_is_not_connected_is_not_answered() {
     assert_eq!(Change::Added(Value::U8(1)).bit(), track::ADD);
 }
 
-/// A desk whose client `A` reads the statistics of so many connections.
-fn desk_with_connections(count: u64) -> Desk {
+/// The statistics of so many connections.
+fn connections(count: u64) -> ServerStats {
     let client = |id: u64| ClientStats {
         client: ClientId(id),
         service: Service::ALL[id as usize % Service::ALL.len()],
@@ -519,10 +519,15 @@ fn desk_with_connections(count: u64) -> Desk {
         queued_events: 0,
         queued_bytes: 0,
     };
-    let server = ServerStats {
+    ServerStats {
         clients: (1..=count).map(client).collect(),
         closed: 0,
-    };
+    }
+}
+
+/// A desk whose client `A` reads these statistics.
+fn desk_with_connections(count: u64) -> Desk {
+    let server = connections(count);
     let mut desk = Desk::new();
     assert_eq!(desk.set_map(A, 1), CsError::Ok);
     desk.cmap
@@ -572,4 +577,15 @@ fn a_statistic_of_a_connection_has_one_key_and_counts_from_its_last_reset() {
     assert_eq!(requests(&mut desk), Ok(Found::Value(Value::U64(10))));
     assert_eq!(desk.set(A, "stats.clear.ipc", 1u8), CsError::Ok);
     assert_eq!(requests(&mut desk), Ok(Found::Value(Value::U64(0))));
+}
+
+#[test]
+fn a_connection_that_the_statistics_show_before_its_first_input_is_reported() {
+    let mut desk = desk_with_connections(2);
+    desk.track(A, "stats.ipcs.", track::ALL, 1).expect("room");
+    assert!(desk.told().is_empty());
+    desk.cmap
+        .handle_host_stats(Instant::ZERO, Duration::ZERO, connections(3));
+    desk.cmap.publish(&mut desk.out);
+    assert_eq!(desk.told().len(), 13);
 }
