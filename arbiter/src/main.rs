@@ -108,11 +108,16 @@ fn run(command: Command, store: Store) -> Result<String, String> {
             Ok(stored.invitations.iter().map(row).chain(errors).collect())
         }
         Command::Leave { name } => {
-            let mut found = store.read().map_err(failed)?.invitations;
+            let stored = store.read().map_err(failed)?;
+            let mut found = stored.invitations;
             found.retain(|it| it.cluster() == name || it.key.id().to_string() == name);
             match &found[..] {
+                [] if stored.errors.is_empty() => Ok(format!(
+                    "Nothing has changed: this machine is no arbiter of a cluster {name:?}.\n"
+                )),
+                // One of the unusable files may be the cluster's.
                 [] => Err(format!(
-                    "there is no cluster {name:?}: `corosync-arbiter list` shows all"
+                    "there is no usable cluster {name:?}: `corosync-arbiter list` shows all"
                 )),
                 [one] => {
                     store.remove(one).map_err(failed)?;

@@ -226,6 +226,8 @@ pub(crate) fn an_arbiter_that_has_lost_its_key_is_replaced_at_the_same_address()
     let mut pair = Pair::with(Tiebreaker::Arbiter);
     let arbiter = pair.arbiter.take().expect("an arbiter");
     run(arbiter.command("leave").arg("test"));
+    let again = run(arbiter.command("leave").arg("test"));
+    assert!(again.contains("Nothing has changed"), "{again}");
     pair.wait_votes(2);
     let address = arbiter.address();
     wait_list(&pair, 1, &["silent"]);
