@@ -28,6 +28,8 @@ pub(crate) struct Loss<'a> {
     pub(crate) start: Time,
     pub(crate) seen: Time,
     pub(crate) end: End,
+    /// The node's daemon has ended meanwhile, so the fault may have lasted beyond `end`.
+    pub(crate) is_cut_short: bool,
     /// `None`: there was no connection before.
     pub(crate) cause: Option<PeerLoss>,
     pub(crate) event: Option<&'a Event>,
@@ -41,6 +43,7 @@ impl Loss<'_> {
             start: seen,
             seen,
             end,
+            is_cut_short: false,
             cause: None,
             event: None,
         }
@@ -85,6 +88,7 @@ pub(crate) fn find<'a>(timeline: &Timeline<'a>) -> Vec<Loss<'a>> {
             } else {
                 row.began()
             },
+            is_cut_short: span.is_cut_short,
             cause: cause_of(timeline, &span),
             event: Some(row.event),
             ..Loss::new(row.node, about, row.at, span.end)

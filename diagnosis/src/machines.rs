@@ -188,7 +188,7 @@ fn crash<'a>(
             && partial(loss.cause).is_none()
             && earliest <= loss.start + SLACK
             && loss.start <= started.at + SLACK
-            && End::At(started.at) <= loss.end + SLACK
+            && (loss.is_cut_short || End::At(started.at) <= loss.end + SLACK)
     };
     let seen = losses.iter().filter(is_witness).map(|it| it.start).min();
     // After a crash notice, a reboot is what came later, such as fencing.

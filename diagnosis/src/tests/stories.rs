@@ -361,6 +361,18 @@ fn the_advice_after_a_fencing_names_its_node_once() {
 }
 
 #[test]
+fn a_crash_explains_a_lost_node_although_its_witness_has_crashed_before_the_restart() {
+    let mut cluster = Cluster::new(2);
+    cluster.lose(10.0, &[1], &[2], PeerLoss::Crashed);
+    cluster.start(2, 25.0, PreviousRun::Crashed, Some(2.0));
+    cluster.start(1, 40.0, PreviousRun::Crashed, Some(20.0));
+    cluster.heal(41.0);
+    let incidents = cluster.diagnose().incidents;
+    let causes = Vec::from_iter(incidents.iter().map(|it| it.problem.cause));
+    assert_eq!(causes, [Cause::Crashed; 2], "{incidents:#?}");
+}
+
+#[test]
 fn the_survivor_of_a_split_pair_tells_who_was_missing() {
     for (fenced, survivor) in [(1, 2), (2, 1)] {
         let mut cluster = Cluster::new(2);
