@@ -176,6 +176,11 @@ pub fn with_remedy(state: &VoteState, obstacle: &Obstacle) -> String {
         // The change itself would end an ordinary force, just when the device withdraws its vote.
         return format!("{text}; {}", Remedy::ForcePermanently);
     }
+    // `-e` cannot go below the votes that are present, which the change may take away.
+    let expected = overrides::expected_min(&tally).unwrap_or(1);
+    if matches!(*obstacle, Obstacle::LosesQuorum { total, .. } if total <= expected / 2) {
+        return format!("{text}; {}", Remedy::ForceQuorum);
+    }
     format!("{text}; {}", how_to_force(state))
 }
 

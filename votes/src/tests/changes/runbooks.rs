@@ -438,6 +438,22 @@ fn a_node_that_qdevice_does_not_vote_for_is_told_the_way_out() {
 }
 
 #[test]
+fn expected_votes_are_not_advised_if_they_would_leave_the_change_without_quorum() {
+    let mut cluster = Cluster::of(&Options {
+        device: Some(DeviceOptions::default()),
+        ..options(2)
+    });
+    cluster.ring(&[1]);
+    assert_eq!(cluster.send(&Change::Device(device(true))), Ok(true));
+    let without_device = Obstacle::LosesQuorum {
+        total: 1,
+        quorum: 2,
+    };
+    let advice = explain::with_remedy(cluster.state(), &without_device);
+    assert!(advice.ends_with("`corosyncctl quorum force`"), "{advice}");
+}
+
+#[test]
 fn a_forced_node_is_told_the_way_out_when_one_that_has_returned_fails_again() {
     let mut cluster = Cluster::of(&options(5));
     cluster.ring(&[1]);
