@@ -276,8 +276,7 @@ impl<'a> Player<'a> {
         let mut steps_left = self.runbook.script.steps().skip(self.played);
         let is_complete = !steps_left.any(Step::is_part_of_rollout);
         let mut rules = Vec::new();
-        let sides = Vec::from_iter(theirs.iter().filter(|(_, is_quorate)| **is_quorate));
-        for &(members, _) in &sides {
+        for (members, _) in theirs.iter().filter(|(_, is_quorate)| **is_quorate) {
             // Until the last host has had its turn, the two daemons may leave out different hosts.
             if members.is_subset(&quorate) || !is_complete && !members.is_disjoint(&quorate) {
                 continue;
@@ -297,8 +296,9 @@ impl<'a> Player<'a> {
             rules.push(rule.ok_or_else(|| worse(Symptom::NoQuorum))?);
             // Force would apply to the old file, so the reload has named the nodes to edit instead.
             let is_silent = status.as_ref().is_some_and(|it| it.way_out().is_none());
-            // In a split brain of corosync, one side is an ordinary minority for our daemon.
-            let is_minority = sides.len() > 1 && rollout::is_minority(members, &self.site);
+            // corosync can keep lower expected votes from another node's file. Our daemon cannot know
+            // that, and advises no force to an ordinary minority.
+            let is_minority = rollout::is_minority(members, &self.site);
             if is_silent && !is_minority && !self.rollout.awaits_file(members) {
                 return Err(worse(Symptom::NoWayOut));
             }
