@@ -22,7 +22,8 @@ pub struct ClaimList {
 impl ClaimList {
     /// Takes over the next list. Returns the claims that only one of the two has in this form.
     pub fn update(&mut self, next: Self) -> Vec<OrderedClaim> {
-        (self.obstacle, self.unknown) = (next.obstacle, next.unknown);
+        self.obstacle = next.obstacle;
+        self.unknown = next.unknown;
         let Some(names) = next.only else {
             let old = std::mem::replace(&mut self.claims, next.claims);
             return OrderedClaim::differences(&old, &self.claims);
