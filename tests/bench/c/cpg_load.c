@@ -1,5 +1,5 @@
 /*
- * cpg_load: sends agreed messages with the system's libcpg, and times those of other nodes.
+ * cpg_load: sends agreed messages with the system's libcpg, and times its own and those of other nodes.
  *
  *   cpg_load GROUP MEMBERS BYTES BURST RATE
  *
@@ -11,7 +11,8 @@
  *
  *   send      start to send
  *   measure   start to count
- *   report    stop both, and print "report NANOSECONDS DELIVERED FOREIGN DEPARTURES LATENCY_NS..."
+ *   report    stop both, and print "report NANOSECONDS DELIVERED FOREIGN DEPARTURES", "foreign LATENCY_NS..."
+ *             and "own LATENCY_NS..."
  *   drain     print "drained" when this client has received all its own messages
  */
 #define _GNU_SOURCE
@@ -46,7 +47,10 @@ static char *message;
 
 static bool is_sending, is_draining;
 static uint64_t due_ns, retry_ns, sent, returned;
-static uint64_t measured_from_ns, delivered, foreign, departures, samples[SAMPLES_MAX];
+static uint64_t measured_from_ns, delivered, departures;
+static struct latencies {
+	uint64_t count, samples[SAMPLES_MAX];
+} foreign, own;
 
 static void check(cs_error_t error, const char *call)
 {
@@ -61,16 +65,14 @@ static void on_deliver(cpg_handle_t from, const struct cpg_name *group, uint32_t
 {
 	(void)from, (void)group, (void)pid, (void)length;
 	delivered++;
-	if (node == own_node) {
-		returned++;
-		return;
-	}
+	returned += node == own_node;
+	struct latencies *latencies = node == own_node ? &own : &foreign;
 	/* Reservoir sampling: each message has the same chance. */
-	uint64_t slot = foreign < SAMPLES_MAX ? foreign : (uint64_t)lrand48() % (foreign + 1), stamp;
-	foreign++;
+	uint64_t earlier = latencies->count++, stamp;
+	uint64_t slot = earlier < SAMPLES_MAX ? earlier : (uint64_t)lrand48() % (earlier + 1);
 	if (slot < SAMPLES_MAX) {
 		memcpy(&stamp, content, sizeof stamp);
-		samples[slot] = now_ns() - stamp;
+		latencies->samples[slot] = now_ns() - stamp;
 	}
 }
 
@@ -84,14 +86,21 @@ static void on_change(cpg_handle_t from, const struct cpg_name *group, const str
 		say("ready");
 }
 
+static void report_latencies(const char *name, const struct latencies *latencies)
+{
+	printf("%s", name);
+	for (uint64_t index = 0; index < latencies->count && index < SAMPLES_MAX; index++)
+		printf(" %" PRIu64, latencies->samples[index]);
+	say("%s", "");
+}
+
 static void report(void)
 {
 	is_sending = false;
-	printf("report %" PRIu64 " %" PRIu64 " %" PRIu64 " %" PRIu64, now_ns() - measured_from_ns, delivered, foreign,
-	       departures);
-	for (uint64_t index = 0; index < foreign && index < SAMPLES_MAX; index++)
-		printf(" %" PRIu64, samples[index]);
-	say("%s", "");
+	say("report %" PRIu64 " %" PRIu64 " %" PRIu64 " %" PRIu64, now_ns() - measured_from_ns, delivered, foreign.count,
+	    departures);
+	report_latencies("foreign", &foreign);
+	report_latencies("own", &own);
 }
 
 static void on_command(const char *line)
@@ -101,7 +110,7 @@ static void on_command(const char *line)
 		due_ns = now_ns() + (uint64_t)(interval_ns * drand48());
 	} else if (strcmp(line, "measure") == 0) {
 		measured_from_ns = now_ns();
-		delivered = foreign = 0;
+		delivered = foreign.count = own.count = 0;
 	} else if (strcmp(line, "report") == 0)
 		report();
 	else if (strcmp(line, "drain") == 0)

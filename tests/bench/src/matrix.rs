@@ -1,5 +1,5 @@
-//! `bench matrix`: latency from node to node and throughput, on networks with delay, loss and slow
-//! ports.
+//! `bench matrix`: latency to other nodes and back to the sender, and throughput, on networks with
+//! delay, loss and slow ports.
 //!
 //! Each daemon gets a cluster of its own for each topology. The clusters are measured alternately,
 //! so that other load on the machine affects them alike.
@@ -24,7 +24,7 @@ use self::{
     targets::{Target, targets},
     testbed::Testbed,
 };
-use crate::units::{readable, time};
+use crate::units::{ratio, readable, time};
 
 #[derive(Args, Debug)]
 pub(crate) struct Matrix {
@@ -121,8 +121,10 @@ impl Matrix {
     /// Measures the points, and prints each result as soon as it is known. A point that fails has
     /// no row.
     pub(crate) fn measure(&self) -> Vec<Row> {
-        println!("| point | daemon | msg/s | median | p99 | CPU per message | notes |");
-        println!("|---|---|---:|---:|---:|---:|---|");
+        println!(
+            "| point | daemon | msg/s | median | p99 | own message | CPU per message | notes |"
+        );
+        println!("|---|---|---:|---:|---:|---:|---:|---|");
         let mut rows = Vec::new();
         for points in self
             .chosen()
@@ -140,7 +142,7 @@ impl Matrix {
                 };
                 match (0..ATTEMPTS).find_map(attempt) {
                     Some(row) => rows.push(row),
-                    None => println!("| {point} | FAILED | | | | | |"),
+                    None => println!("| {point} | FAILED | | | | | | |"),
                 }
             }
         }
@@ -208,6 +210,9 @@ impl Matrix {
             println!("{}", line(point, &contender.name, outcome));
         }
         let corosync = outcomes.last().copied().filter(|_| !self.no_corosync);
+        if let Some(theirs) = &corosync {
+            println!("{}", ratios(point, &outcomes[0], theirs));
+        }
         Row {
             point: *point,
             ours: outcomes[0],
@@ -257,15 +262,28 @@ fn line(point: &Point, daemon: &str, outcome: &Outcome) -> String {
         messages_per_s,
         median_us,
         p99_us,
+        own_us,
         cpu_us,
         ..
     } = *outcome;
-    let [median, p99, cpu] = [median_us, p99_us, cpu_us].map(time);
+    let [median, p99, own, cpu] = [median_us, p99_us, own_us, cpu_us].map(time);
     let notes = notes(point, outcome);
     format!(
-        "| {point} | {daemon} | {} | {median} | {p99} | {cpu} | {notes} |",
+        "| {point} | {daemon} | {} | {median} | {p99} | {own} | {cpu} | {notes} |",
         readable(messages_per_s)
     )
+}
+
+fn ratios(point: &Point, ours: &Outcome, theirs: &Outcome) -> String {
+    let figures: [fn(&Outcome) -> f64; 5] = [
+        |outcome| outcome.messages_per_s,
+        |outcome| outcome.median_us,
+        |outcome| outcome.p99_us,
+        |outcome| outcome.own_us,
+        |outcome| outcome.cpu_us,
+    ];
+    let cells = figures.map(|figure| ratio(figure(ours) / figure(theirs)));
+    format!("| {point} | over corosync | {} | |", cells.join(" | "))
 }
 
 /// The figures that only some points have.
@@ -300,8 +318,9 @@ impl Row {
 pub(crate) const SECONDS: f64 = 1.2;
 
 /// The points. On each topology the paced ones come first, so that no earlier load affects them.
-const MATRIX: [&str; 18] = [
-    "rtt=0,2,20 rate=3,50,200,1000",
+const MATRIX: [&str; 19] = [
+    "rtt=0,2,20 rate=3,50,200,1000,5000",
+    "rtt=0,2,20 senders=1,all rate=wait",
     "links=2 rtt=2,20 rate=50,1000",
     "nodes=8 rtt=0,2,20 rate=50,1000",
     "nodes=3,8 rtt=0,2,20 senders=all rate=50",

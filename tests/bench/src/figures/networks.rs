@@ -34,9 +34,11 @@ pub(super) fn matrix(rounds: u8, seconds: f64) -> Section {
             .into(),
         format: time,
     };
-    let (paced, full): (Vec<Row>, Vec<Row>) = rows
-        .iter()
-        .partition(|row| matches!(row.point.rate, Sending::PerSecond(_)));
+    // A sender that waits has both a latency and a throughput.
+    let mut paced = rows.clone();
+    paced.retain(Row::is_paced);
+    let mut full = rows.clone();
+    full.retain(|row| !matches!(row.point.rate, Sending::PerSecond(_)));
     let markdown = format!(
         "![{}](measurements/latency.svg)\n\n{}\n![{}](measurements/throughput.svg)\n\n{}",
         latency.title,
@@ -53,12 +55,21 @@ pub(super) fn matrix(rounds: u8, seconds: f64) -> Section {
 
 fn latencies(rows: &[Row]) -> String {
     let mut table =
-        "| point | median, this daemon | median, corosync | p99, this daemon | p99, corosync |\n\
-                     |---|---:|---:|---:|---:|\n"
+        "| point | median, this daemon | median, corosync | p99, this daemon | p99, corosync \
+         | own message, this daemon | own message, corosync |\n\
+         |---|---:|---:|---:|---:|---:|---:|\n"
             .to_owned();
     for row in rows {
         let [ours, theirs] = both(row);
-        let times = [ours.median_us, theirs.median_us, ours.p99_us, theirs.p99_us].map(time);
+        let times = [
+            ours.median_us,
+            theirs.median_us,
+            ours.p99_us,
+            theirs.p99_us,
+            ours.own_us,
+            theirs.own_us,
+        ]
+        .map(time);
         table += &format!("| `{}` | {} |\n", row.point, times.join(" | "));
     }
     table
@@ -112,15 +123,21 @@ fn rate(per_second: f64) -> String {
 }
 
 /// The published points. The paced ones come first, so that no earlier load affects them.
-const POINTS: [&str; 17] = [
+const POINTS: [&str; 23] = [
     "rate=50",
     "senders=all rate=50",
     "rtt=2 rate=50",
     "rtt=20 rate=50",
     "nodes=8 rtt=20 rate=1000",
     "rtt=2 loss=1 rate=200",
+    "rate=5000",
+    "rtt=2 rate=5000",
+    "rtt=20 rate=5000",
     "rate=wait",
     "rtt=20 rate=wait",
+    "senders=all rate=wait",
+    "rtt=2 senders=all rate=wait",
+    "rtt=20 senders=all rate=wait",
     "rate=max",
     "senders=all rate=max",
     "size=1024 rate=max",

@@ -4,7 +4,7 @@
 use std::fmt;
 
 use super::{
-    Row,
+    Outcome, Row,
     point::{Point, Senders, Sending},
 };
 use crate::units::ratio;
@@ -56,6 +56,26 @@ pub(crate) fn targets(rows: &[Row]) -> Vec<Target> {
             },
         ),
         target(
+            "waiting senders on distant nodes: own latency over corosync's",
+            Limit::AtMost(1.0),
+            |row| Some(row.ours.own_us / all_waiting(row)?.own_us),
+        ),
+        target(
+            "waiting senders on distant nodes: median latency over corosync's",
+            Limit::AtMost(0.5),
+            |row| Some(row.ours.median_us / all_waiting(row)?.median_us),
+        ),
+        target(
+            "one steady sender: own latency over corosync's",
+            Limit::AtMost(3.6),
+            |row| {
+                let is_steady = row.point.senders == Senders::First(1)
+                    && matches!(row.point.rate, Sending::PerSecond(5000..));
+                let theirs = row.corosync.filter(|_| is_steady)?;
+                Some(row.ours.own_us / theirs.own_us)
+            },
+        ),
+        target(
             "full speed: throughput over corosync's",
             Limit::AtLeast(1.0),
             over_corosync,
@@ -90,8 +110,20 @@ fn over_delay(row: &Row) -> Option<f64> {
         ..
     } = row.point;
     let is_alone = senders == Senders::First(1) && stream == Sending::NEVER;
-    (is_alone && row.is_paced() && network.rtt_ms > 0.0 && network.is_clean())
-        .then(|| row.ours.median_us / (network.one_way().as_secs_f64() * 1e6))
+    // A sender that waits is not paced by a clock.
+    (is_alone
+        && matches!(row.point.rate, Sending::PerSecond(_))
+        && network.rtt_ms > 0.0
+        && network.is_clean())
+    .then(|| row.ours.median_us / (network.one_way().as_secs_f64() * 1e6))
+}
+
+/// corosync's outcome, if the nodes are distant and each has a sender that waits for its message.
+fn all_waiting(row: &Row) -> Option<Outcome> {
+    let point = row.point;
+    let applies =
+        point.senders == Senders::All && point.rate == Sending::Wait && point.network.rtt_ms > 0.0;
+    row.corosync.filter(|_| applies)
 }
 
 fn on_one_host(row: &Row) -> Option<f64> {
@@ -156,10 +188,7 @@ impl Limit {
 
 #[cfg(test)]
 mod tests {
-    use super::{
-        super::{Outcome, point::Points},
-        *,
-    };
+    use super::{super::point::Points, *};
 
     fn row(line: &str, ours: Outcome, corosync: Option<Outcome>) -> Row {
         Row {

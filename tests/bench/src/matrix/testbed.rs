@@ -26,6 +26,8 @@ pub(crate) struct Outcome {
     /// From a sender to a client on another node. Infinite if nothing has arrived.
     pub(crate) median_us: f64,
     pub(crate) p99_us: f64,
+    /// From a sender back to itself: the median.
+    pub(crate) own_us: f64,
     /// CPU time of all daemons per message, those of the stream included.
     pub(crate) cpu_us: f64,
     /// The payload that the last node has received from the others.
@@ -43,7 +45,8 @@ struct Tally {
     delivered_per_s: f64,
     foreign_per_s: f64,
     departures: u64,
-    latencies_us: Vec<f64>,
+    foreign_ns: Vec<u64>,
+    own_ns: Vec<u64>,
 }
 
 impl Testbed {
@@ -160,23 +163,21 @@ impl Outcome {
         };
         let (messages_per_s, stream_per_s) =
             (slowest(&groups[0]), groups.get(1).map_or(0.0, slowest));
-        let mut latencies: Vec<f64> = groups[0]
-            .iter()
-            .flat_map(|tally| &tally.latencies_us)
-            .copied()
-            .collect();
-        latencies.sort_by(f64::total_cmp);
-        let [median_us, p99_us] = [50, 99].map(|percent| {
+        let latency_us = |samples: fn(&Tally) -> &[u64], percent| {
+            let all = groups[0].iter().flat_map(samples);
+            let mut latencies: Vec<f64> = all.map(|&ns| ns as f64 / 1e3).collect();
+            latencies.sort_by(f64::total_cmp);
             if latencies.is_empty() {
                 f64::INFINITY
             } else {
                 percentile(&latencies, percent)
             }
-        });
+        };
         Self {
             messages_per_s,
-            median_us,
-            p99_us,
+            median_us: latency_us(|tally| &tally.foreign_ns, 50),
+            p99_us: latency_us(|tally| &tally.foreign_ns, 99),
+            own_us: latency_us(|tally| &tally.own_ns, 50),
             cpu_us: cores * 1e6 / (messages_per_s + stream_per_s),
             received_mbit: groups[0]
                 .last()
@@ -198,6 +199,7 @@ impl Outcome {
             messages_per_s: median(|round| round.messages_per_s),
             median_us: median(|round| round.median_us),
             p99_us: median(|round| round.p99_us),
+            own_us: median(|round| round.own_us),
             cpu_us: median(|round| round.cpu_us),
             received_mbit: median(|round| round.received_mbit),
             evictions: rounds.iter().map(|round| round.evictions).sum(),
@@ -231,10 +233,7 @@ impl Group {
     }
 
     fn tallies(&mut self) -> Vec<Tally> {
-        self.0
-            .iter_mut()
-            .map(|client| Tally::parse(&client.wait_word("report")))
-            .collect()
+        self.0.iter_mut().map(Tally::read).collect()
     }
 
     /// Whether all messages that were sent are delivered soon.
@@ -250,27 +249,23 @@ impl Group {
 }
 
 impl Tally {
-    fn parse(report: &str) -> Self {
-        let numbers: Vec<u64> = report
-            .split(' ')
-            .map(|word| word.parse().expect("a number"))
-            .collect();
-        let &[
-            nanoseconds,
-            delivered,
-            foreign,
-            departures,
-            ref latencies @ ..,
-        ] = &numbers[..]
-        else {
-            panic!("a report has four counters: {report}")
+    fn read(client: &mut Program) -> Self {
+        let mut numbers = |name| -> Vec<u64> {
+            let line = client.wait_word(name);
+            line.split_whitespace()
+                .map(|word| word.parse().expect("a number"))
+                .collect()
         };
+        let [nanoseconds, delivered, foreign, departures] = numbers("report")
+            .try_into()
+            .expect("a report has four counters");
         let per_s = |count: u64| count as f64 * 1e9 / nanoseconds as f64;
         Self {
             delivered_per_s: per_s(delivered),
             foreign_per_s: per_s(foreign),
             departures,
-            latencies_us: latencies.iter().map(|&ns| ns as f64 / 1e3).collect(),
+            foreign_ns: numbers("foreign"),
+            own_ns: numbers("own"),
         }
     }
 }
