@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use lab::{Client, ClientOptions, Cluster, Flavour, Spec};
+use lab::{Client, ClientOptions, Cluster, Flavour, NodeNumber, Spec};
 
 /// One ring under measurement.
 #[derive(Debug)]
@@ -84,8 +84,7 @@ impl Candidate {
             let cpu = daemon.run_time().saturating_sub(before).as_secs_f64();
             Idle {
                 cpu_percent: 100.0 * cpu / wall,
-                resident_mib: (daemon.resident() + resident_of_children(daemon.pid())) as f64
-                    / f64::from(1 << 20),
+                resident_mib: self.resident(number) as f64 / f64::from(1 << 20),
             }
         });
         idle.collect()
@@ -121,6 +120,12 @@ impl Candidate {
 
     pub(crate) fn cluster(&self) -> &Cluster {
         &self.cluster
+    }
+
+    /// The resident memory of a node's daemon with its helper processes, in bytes.
+    pub(crate) fn resident(&mut self, number: NodeNumber) -> u64 {
+        let daemon = self.cluster.node_mut(number).daemon();
+        daemon.resident() + resident_of_children(daemon.pid())
     }
 
     /// The CPU time of all daemons so far, user and system.

@@ -1,7 +1,7 @@
 //! Benchmarks of real daemons in network namespaces, beside Debian's corosync.
 //!
-//! `tests/bench/figures` regenerates the published figures. The other subcommands print single
-//! tables:
+//! `tests/bench/figures` regenerates the published figures, and `tests/bench/interfaces` times
+//! each interface. The other subcommands print single tables:
 //!
 //! ```text
 //! cargo run --release -p bench -- matrix --only "rtt=20 senders=1"
@@ -11,7 +11,9 @@
 mod candidate;
 mod cpu_load;
 mod figures;
+mod interfaces;
 mod matrix;
+mod probe;
 mod scale;
 mod sweep_chart;
 mod units;
@@ -31,9 +33,14 @@ use lab::sandbox::{self, Place};
 enum Benchmark {
     /// Regenerate the benchmarks of measurements.md. Run it through tests/bench/figures.
     Figures(figures::FigureOptions),
+    /// Time each interface beside corosync or etcd. Run it through tests/bench/interfaces.
+    Interfaces(interfaces::Interfaces),
     /// Measure latency and throughput on networks with delay, loss and slow ports, beside Debian's
     /// corosync.
     Matrix(matrix::Matrix),
+    /// What `interfaces` runs on a node.
+    #[command(hide = true, subcommand)]
+    Probe(probe::Probe),
     /// Measure start, join and failover against the size of the cluster.
     Scale(scale::Scale),
     /// Draw the results of `tests/run pacemaker --only sweep`.
@@ -42,7 +49,12 @@ enum Benchmark {
 
 fn main() -> ExitCode {
     let benchmark = Benchmark::parse();
-    match sandbox::enter() {
+    // A probe is started inside the sandbox, on a node.
+    let place = match benchmark {
+        Benchmark::Probe(_) => Place::Inside,
+        _ => sandbox::enter(),
+    };
+    match place {
         Place::Inside if run(&benchmark) => ExitCode::SUCCESS,
         Place::Inside => ExitCode::FAILURE,
         Place::Done(code) => code,
@@ -61,6 +73,10 @@ fn run(benchmark: &Benchmark) -> bool {
             sweep_chart::run(options);
             true
         }
+        Benchmark::Interfaces(options) => interfaces::run(options),
+        Benchmark::Probe(probe) => probe::run(probe)
+            .inspect_err(|error| eprintln!("{error}"))
+            .is_ok(),
         Benchmark::Matrix(options) => matrix::run(options),
         Benchmark::Scale(options) => scale::run(options),
     }
