@@ -29,7 +29,7 @@ pub(crate) struct Interfaces {
     only: Vec<String>,
     /// Print the rows without measuring them.
     #[arg(long)]
-    list: bool,
+    pub(crate) list: bool,
     /// How often a row alternates between this daemon and its peer.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
     rounds: u8,

@@ -49,8 +49,10 @@ enum Benchmark {
 
 fn main() -> ExitCode {
     let benchmark = Benchmark::parse();
-    // A probe is started inside the sandbox, on a node.
-    let place = match benchmark {
+    let place = match &benchmark {
+        // A list needs neither a daemon nor namespaces.
+        Benchmark::Interfaces(options) if options.list => Place::Inside,
+        // A probe is started inside the sandbox, on a node.
         Benchmark::Probe(_) => Place::Inside,
         _ => sandbox::enter(),
     };
