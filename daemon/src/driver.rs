@@ -235,7 +235,7 @@ impl<'a> Driver<'a> {
 
     /// Passes a batch of datagrams from each socket to the node. Returns whether there may be more.
     fn take_datagrams(&mut self, now: Instant) -> Pending {
-        self.executor.submit_host_stats(now);
+        self.executor.submit_host_stats(now, None);
         let Executor { node, io, .. } = &mut self.executor;
         let left = io
             .network
@@ -329,7 +329,7 @@ impl<'a> Driver<'a> {
                 self.deferred += 1;
             } else {
                 self.deferred = 0;
-                self.executor.submit_host_stats(now);
+                self.executor.submit_host_stats(now, None);
                 self.executor.node.handle(now, NodeInput::Timeout);
                 self.executor.carry_out(now);
             }

@@ -29,7 +29,7 @@ use zerocopy::{Immutable, IntoBytes, TryFromBytes};
 pub use error::CsError;
 use layout::{RequestHeader, ResponseHeader, put_status};
 use reader::MessageReader;
-pub use server_stats::{ClientStats, ProcessName, ServerStats};
+pub use server_stats::{ClientStats, ProcessName, ServerStats, StatsOf};
 
 /// The id of a client connection. It is never reused.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]

@@ -53,7 +53,7 @@ pub use settings::{AccessRules, GoneCause, Input, Limits, ServerSettings};
 pub use stream::{close_untrusted, read_untrusted};
 
 use crate::message::{
-    ClientId, CsError, Encode, Event, ProcessName, Reply, Request, ServerStats,
+    ClientId, CsError, Encode, Event, ProcessName, Reply, Request, ServerStats, StatsOf,
     cpg::{self, ZeroCopy},
 };
 use acceptor::{Acceptor, AcceptorCommand, AcceptorHandle};
@@ -374,14 +374,20 @@ impl Server {
 
     /// The statistics of all clients.
     pub fn stats(&self) -> ServerStats {
-        let mut clients: Vec<_> = self
-            .slots
-            .values()
-            .map(|connection| connection.stats())
-            .collect();
+        self.stats_of(StatsOf::All)
+    }
+
+    /// The statistics of the server and of these clients.
+    pub fn stats_of(&self, wanted: StatsOf) -> ServerStats {
+        let mut clients = match wanted {
+            StatsOf::Server => Vec::new(),
+            StatsOf::Client(id) => Vec::from_iter(self.slots.get(id).map(|it| it.stats())),
+            StatsOf::All => self.slots.values().map(|it| it.stats()).collect(),
+        };
         clients.sort_unstable_by_key(|figures| figures.client);
         ServerStats {
             clients,
+            active: self.slots.len(),
             closed: self.closed,
         }
     }

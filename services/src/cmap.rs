@@ -20,7 +20,7 @@ use std::{
 
 use bytes::Bytes;
 use ipc::message::{
-    ClientId, CsError, Reply as AnyReply, ServerStats, Service,
+    ClientId, CsError, Reply as AnyReply, ServerStats, Service, StatsOf,
     cmap::{Entry, Event, Found, Key, MapId, Name, Reply, Request, Value, ValueError},
 };
 use protocol::{
@@ -179,10 +179,19 @@ impl Cmap {
         self.stats.clients.contains(&client) && (counts_anew || self.stats.is_stale(now))
     }
 
-    /// Whether the daemon must supply the time and its client statistics, because a client needs
-    /// them and they are too old.
-    pub(crate) fn wants_host_stats(&self, now: Instant) -> bool {
-        self.stats.wants_host_stats(now) || self.connections_due().is_some()
+    /// Whose statistics the daemon must supply with the time, before this request or another input.
+    /// `None`: no client needs any, or they are recent.
+    pub(crate) fn wanted_host_stats(
+        &self,
+        now: Instant,
+        request: Option<(ClientId, &Request)>,
+    ) -> Option<StatsOf> {
+        let is_stale = self.stats.is_world_stale(now);
+        if self.connections_due().is_some() || is_stale && self.refresh_due().is_some() {
+            return Some(StatsOf::All);
+        }
+        let (client, request) = request?;
+        (is_stale && self.stats.clients.contains(&client)).then(|| Stats::needed_by(request))
     }
 
     /// A client of any service has connected or disconnected.

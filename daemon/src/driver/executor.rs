@@ -7,6 +7,7 @@ use std::{
 
 use api::{NodeEvent, NodeState, StoredFiles};
 use config::{LogLevel, LoggingSettings};
+use ipc::server::Input;
 use protocol::Instant;
 use services::{
     Executive,
@@ -279,12 +280,16 @@ impl<'a> Executor<'a> {
 
     /// Passes the wall-clock time and the IPC statistics to the node, if a client has requested
     /// them.
-    pub(super) fn submit_host_stats(&mut self, now: Instant) {
-        if self.node.inspect().wants_host_stats(now) {
+    pub(super) fn submit_host_stats(&mut self, now: Instant, next: Option<&Input>) {
+        let request = match next {
+            Some(Input::Request { client, request }) => Some((*client, request)),
+            _ => None,
+        };
+        if let Some(wanted) = self.node.inspect().wanted_host_stats(now, request) {
             self.node.set_host_stats(
                 now,
                 clock::unix_time(),
-                self.io.clients.server().stats(),
+                self.io.clients.server().stats_of(wanted),
                 self.io.network.figures(),
             );
         }

@@ -42,7 +42,7 @@ impl Intake {
         executor.io.clients.begin_turn();
         let mut waiting = inputs.drain(..);
         for input in waiting.by_ref() {
-            executor.submit_host_stats(now);
+            executor.submit_host_stats(now, Some(&input));
             if let Input::Gone {
                 credentials,
                 name,

@@ -62,11 +62,25 @@ pub struct ClientStats {
     pub queued_bytes: u64,
 }
 
-/// The statistics of all clients of a server.
+/// The statistics of a server.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct ServerStats {
-    /// The connected clients, in ascending order of their ids.
+    /// The connected clients that were asked for, in ascending order of their ids.
     pub clients: Vec<ClientStats>,
+    /// Number of connected clients.
+    pub active: usize,
     /// Number of connections that have ended since the start.
     pub closed: u64,
+}
+
+/// Whose statistics are asked for. Collecting those of a thousand clients takes longer than a
+/// request does.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum StatsOf {
+    /// No client's.
+    Server,
+    /// This client's.
+    Client(ClientId),
+    /// All clients'.
+    All,
 }

@@ -62,6 +62,10 @@ impl<T> Slots<T> {
         Some(held.value)
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.slots.len() - self.free.len()
+    }
+
     pub(super) fn values(&self) -> impl Iterator<Item = &T> {
         self.slots.iter().flatten().map(|held| &held.value)
     }

@@ -21,15 +21,15 @@ use std::{
 };
 
 use ipc::message::{
-    ClientId, ClientStats, CsError, ServerStats,
-    cmap::{Key, Value},
+    ClientId, ClientStats, CsError, ServerStats, StatsOf,
+    cmap::{Key, Request, Value},
 };
 use protocol::Instant;
 
 pub(super) use tracked::{Scope, TRACK_INTERVAL, Tracked};
 pub(crate) use values::NodeStats;
 pub use values::SocketStats;
-use values::{CONNECTIONS, Object, connection_prefix};
+use values::{CONNECTIONS, Object, SERVER, connection_id, connection_prefix};
 
 use super::well_known;
 use crate::node::effect::ClientChange;
@@ -76,9 +76,24 @@ pub(super) struct Miss {
 }
 
 impl Stats {
-    /// Whether a client uses this map and the daemon's values are too old.
-    pub(super) fn wants_host_stats(&self, now: Instant) -> bool {
-        !self.clients.is_empty() && is_stale(self.world.at, now)
+    /// Whether the daemon's values are too old, or lack some clients.
+    pub(super) fn is_world_stale(&self, now: Instant) -> bool {
+        let World { at, server, .. } = &self.world;
+        is_stale(*at, now) || server.clients.len() < server.active
+    }
+
+    /// Whose statistics a request needs.
+    pub(super) fn needed_by(request: &Request) -> StatsOf {
+        match request {
+            Request::Get { key, .. } => key
+                .as_str()
+                .and_then(|key| connection_id(split(key).0))
+                .map_or(StatsOf::Server, StatsOf::Client),
+            Request::IterNext { .. } | Request::TrackAdd { .. } | Request::Set { .. } => {
+                StatsOf::All
+            }
+            _ => StatsOf::Server,
+        }
     }
 
     /// Stores the daemon's values at `now`.
@@ -88,6 +103,8 @@ impl Stats {
         unix_time: Duration,
         server: ServerStats,
     ) {
+        self.objects
+            .insert(SERVER.to_owned(), Object::server(&server));
         self.world = World {
             at: Some(now),
             server,
@@ -95,12 +112,11 @@ impl Stats {
             unix_time,
         };
         self.connections_changed = false;
-        self.refreshed = None;
     }
 
     /// Whether a connection has begun or ended between the daemon's last values and these.
     pub(super) fn connections_differ(&self, server: &ServerStats) -> bool {
-        let counts = |server: &ServerStats| (server.clients.len(), server.closed);
+        let counts = |server: &ServerStats| (server.active, server.closed);
         counts(server) != counts(&self.world.server)
     }
 
@@ -117,12 +133,11 @@ impl Stats {
         is_stale(self.refreshed, now)
     }
 
-    /// A client selects this map. If its own connection is not in it yet, the next read refreshes
-    /// all values. Otherwise they expire as usual, because clients can select the map endlessly.
+    /// A client selects this map. If its own connection is not in it yet, the daemon's values are
+    /// outdated. Otherwise they expire as usual, because clients can select the map endlessly.
     pub(super) fn select(&mut self, client: ClientId) {
         self.clients.insert(client);
         if self.world.client(client).is_none() {
-            self.refreshed = None;
             self.world.at = None;
         }
     }
@@ -199,11 +214,9 @@ impl Stats {
     }
 
     fn object(&self, prefix: &str) -> Option<Object> {
-        let Some(numbers) = prefix.strip_prefix(CONNECTIONS) else {
+        let Some(id) = connection_id(prefix) else {
             return self.objects.get(prefix).cloned();
         };
-        let (_, id) = numbers.strip_suffix('.')?.rsplit_once('x')?;
-        let id = ClientId(u64::from_str_radix(id, 16).ok()?);
         let client = self.world.client(id)?;
         (connection_prefix(client) == prefix).then(|| Object::connection(client))
     }

@@ -521,6 +521,7 @@ fn connections(count: u64) -> ServerStats {
     };
     ServerStats {
         clients: (1..=count).map(client).collect(),
+        active: count as usize,
         closed: 0,
     }
 }
@@ -543,7 +544,7 @@ fn an_iteration_over_statistics_has_each_key_with_its_prefix_once_and_in_order()
         std::iter::from_fn(|| desk.step(A, handle).ok()).collect::<Vec<_>>()
     };
     let all = keys("");
-    assert_eq!(all.len(), 300 * 13);
+    assert_eq!(all.len(), 300 * 13 + 2);
     assert!(all.is_sorted_by(|one, next| one < next));
     // Each length of a prefix, up to a whole key.
     let key = &all[2_000];
@@ -588,4 +589,30 @@ fn a_connection_that_the_statistics_show_before_its_first_input_is_reported() {
         .handle_host_stats(Instant::ZERO, Duration::ZERO, connections(3));
     desk.cmap.publish(&mut desk.out);
     assert_eq!(desk.told().len(), 13);
+}
+
+#[test]
+fn a_read_needs_the_statistics_of_one_connection_at_most() {
+    let mut desk = desk_with_connections(10);
+    let later = Instant::ZERO + Duration::from_secs(1);
+    let wanted = |desk: &Desk, request| desk.cmap.wanted_host_stats(later, Some((A, &request)));
+    let get = |key: &str| Request::Get {
+        key: key.into(),
+        room: 8,
+    };
+    assert_eq!(desk.cmap.wanted_host_stats(later, None), None);
+    for key in ["stats.srp.mcast_rx", "stats.ipcs.global.active"] {
+        assert_eq!(wanted(&desk, get(key)), Some(StatsOf::Server));
+    }
+    let one = get("stats.ipcs.service2.70.0xa.requests");
+    assert_eq!(wanted(&desk, one), Some(StatsOf::Client(ClientId(10))));
+    let server = ServerStats {
+        active: 10,
+        ..ServerStats::default()
+    };
+    desk.cmap.handle_host_stats(later, Duration::ZERO, server);
+    let step = Request::IterNext { handle: 1 };
+    assert_eq!(wanted(&desk, step), Some(StatsOf::All));
+    desk.track(A, "stats.", track::ALL, 1).expect("room");
+    assert_eq!(wanted(&desk, get("stats.srp.mcast_rx")), Some(StatsOf::All));
 }

@@ -1,6 +1,6 @@
 //! What the daemon and the tests can ask a node without changing it.
 
-use ipc::message::ClientId;
+use ipc::message::{ClientId, Request, StatsOf};
 use protocol::{Instant, RingId, links::Links, ring::Ring};
 
 use super::{Executive, state};
@@ -33,10 +33,18 @@ impl<'a> Inspector<'a> {
         self.0.ring.is_streaming()
     }
 
-    /// Whether a client needs statistics that only the daemon has: see
-    /// [`set_host_stats`](Executive::set_host_stats).
-    pub fn wants_host_stats(self, now: Instant) -> bool {
-        self.0.services.cmap.wants_host_stats(now)
+    /// Whose statistics the node needs from [`set_host_stats`](Executive::set_host_stats) before
+    /// its next input, which may be this request. `None`: it needs no such call.
+    pub fn wanted_host_stats(
+        self,
+        now: Instant,
+        request: Option<(ClientId, &Request)>,
+    ) -> Option<StatsOf> {
+        let request = match request {
+            Some((client, Request::Cmap(request))) => Some((client, request)),
+            _ => None,
+        };
+        self.0.services.cmap.wanted_host_stats(now, request)
     }
 
     /// Whether the daemon's crash notifier process needs a new [crash notice](Executive::crash_notice).

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use ipc::message::{ClientStats, ServerStats, cmap::Value};
+use ipc::message::{ClientId, ClientStats, ServerStats, cmap::Value};
 use protocol::{
     Instant, NodeId,
     links::{LinkAddress, LinkId, LinkStatus, Links},
@@ -67,6 +67,9 @@ enum Stat {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Object(Vec<(&'static str, Stat)>);
 
+/// The prefix of the server's own object.
+pub(super) const SERVER: &str = "stats.ipcs.global.";
+
 /// The prefixes of connections begin like this.
 pub(super) const CONNECTIONS: &str = "stats.ipcs.service";
 
@@ -83,7 +86,7 @@ pub(super) fn objects(
         ("stats.srp.", Object::ring(now, node)),
         ("stats.pg.", Object::queue(node)),
         ("stats.knet.handle.", Object::handle(node.links)),
-        ("stats.ipcs.global.", Object::server(server)),
+        (SERVER, Object::server(server)),
     ];
     let single = single.map(|(prefix, object)| (prefix.to_owned(), object));
     let prefix = |node, link| format!("stats.knet.node{node}.link{link}.");
@@ -271,9 +274,9 @@ impl Object {
         self.value("state_seconds", u32::try_from(seconds).unwrap_or(u32::MAX));
     }
 
-    fn server(server: &ServerStats) -> Self {
+    pub(super) fn server(server: &ServerStats) -> Self {
         let mut object = Self::default();
-        object.value("active", server.clients.len() as u64);
+        object.value("active", server.active as u64);
         object.count("closed", server.closed);
         object
     }
@@ -328,6 +331,13 @@ pub(super) fn connection_prefix(client: &ClientStats) -> String {
         "{CONNECTIONS}{}.{}.{:#x}.",
         client.service as u8, client.pid, client.client.0
     )
+}
+
+/// The client that the prefix of a connection names.
+pub(super) fn connection_id(prefix: &str) -> Option<ClientId> {
+    let numbers = prefix.strip_prefix(CONNECTIONS)?.strip_suffix('.')?;
+    let (_, id) = numbers.rsplit_once('x')?;
+    u64::from_str_radix(id, 16).ok().map(ClientId)
 }
 
 fn milliseconds(duration: Duration) -> u32 {

@@ -459,6 +459,15 @@ fn tracked_figures_are_told_every_one_and_a_half_seconds() {
     }
 }
 
+/// Whether a step of an iteration by `B` needs new values from the daemon.
+fn wants_host_stats(node: &Executive, now: Instant) -> bool {
+    let step = Request::Cmap(cmap::Request::IterNext { handle: 1 });
+    let wanted = node
+        .inspect()
+        .wanted_host_stats(now, Some((ClientId(B), &step)));
+    wanted.is_some()
+}
+
 /// The statistics of a client.
 fn program(client: u64) -> ClientStats {
     ClientStats {
@@ -483,15 +492,16 @@ fn program(client: u64) -> ClientStats {
 fn clients_appear_in_the_figures_while_they_are_connected() {
     let mut net = world(1);
     net.run_for(Duration::from_secs(1));
-    assert!(net.executive(1).inspect().wants_host_stats(net.now()));
+    assert!(wants_host_stats(net.executive(1), net.now()));
     let server = ServerStats {
         clients: vec![program(16)],
+        active: 1,
         closed: 8,
     };
     net.with(1, |node, now| {
         node.set_host_stats(now, Duration::from_secs(1_000), server, Default::default());
     });
-    assert!(!net.executive(1).inspect().wants_host_stats(net.now()));
+    assert!(!wants_host_stats(net.executive(1), net.now()));
     assert_eq!(
         net.get(B, "stats.ipcs.service2.77.0x10.procname"),
         Some("prog".into())
@@ -523,6 +533,7 @@ fn a_client_that_selects_the_figures_again_and_again_does_not_refresh_them_more_
     let mut net = world(1);
     let server = ServerStats {
         clients: vec![program(B)],
+        active: 1,
         closed: 0,
     };
     net.with(1, |node, now| {
@@ -539,7 +550,7 @@ fn a_client_that_selects_the_figures_again_and_again_does_not_refresh_them_more_
             cmap::Reply::SetCurrentMap(CsError::Ok)
         );
         let node = net.executive(1);
-        assert!(!node.inspect().wants_host_stats(net.now()));
+        assert!(!wants_host_stats(node, net.now()));
         assert!(!fixtures::refreshes_stats(
             node,
             net.now(),
@@ -554,8 +565,12 @@ fn a_client_that_tracks_connections_hears_of_short_ones_and_of_none_that_was_the
     let mut net = world(1);
     let submit = |net: &mut Net, clients: Vec<ClientStats>| {
         net.with(1, |node, now| {
-            assert!(node.inspect().wants_host_stats(now));
-            let server = ServerStats { clients, closed: 0 };
+            assert!(wants_host_stats(node, now));
+            let server = ServerStats {
+                active: clients.len(),
+                clients,
+                closed: 0,
+            };
             node.set_host_stats(now, Duration::from_secs(1_000), server, Default::default());
         });
     };
