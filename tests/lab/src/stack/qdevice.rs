@@ -1,7 +1,7 @@
 //! Debian's unmodified corosync-qdevice on the nodes of a cluster, and its corosync-qnetd in a
 //! namespace beside them.
 
-use std::{fs, process::Stdio};
+use std::{fs, process::Stdio, time::Duration};
 
 use rustix::process::Signal;
 
@@ -174,6 +174,12 @@ impl Qdevice {
     /// Whether the qdevice is running.
     pub fn is_running(&mut self) -> bool {
         self.0.is_running()
+    }
+
+    /// As its unit does: kills the qdevice if it has not exited in time.
+    pub fn stop_within(mut self, limit: Duration) {
+        self.0.signal(Signal::TERM);
+        let _killed_on_drop = self.0.wait(limit);
     }
 
     /// Tells the qdevice to exit, which unregisters the device, and waits until it has exited.

@@ -416,7 +416,12 @@ impl Testbed {
         if let Some(mut device) = self.devices.remove(&host)
             && device.is_running()
         {
-            device.stop();
+            // It waits for an answer of corosync, which gives none while it cannot form a ring.
+            if self.may_hang {
+                device.stop_within(STOP_MAX);
+            } else {
+                device.stop();
+            }
         }
     }
 
