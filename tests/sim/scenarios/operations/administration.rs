@@ -44,6 +44,8 @@ tests! {
     nodes_that_were_listed_again_with_a_former_key_return_with_the_present_one,
     an_interrupted_join_of_a_machine_with_a_former_key_works_when_it_is_repeated,
     a_rotation_behind_a_reload_is_judged_by_the_reloaded_file,
+    after_two_forces_the_nodes_of_the_later_one_return_first,
+    an_edit_that_is_taken_back_after_a_rotation_needs_the_key_too,
     a_removal_that_is_stored_while_the_view_waits_is_followed_by_a_change,
     a_reload_that_favours_absent_nodes_keeps_quorum,
 }

@@ -529,6 +529,52 @@ pub(crate) fn a_rotation_behind_a_reload_is_judged_by_the_reloaded_file() {
     assert_eq!(tally.of("key rotate", "refused"), 1, "{tally}");
 }
 
+/// Node 4 is forced, adds two nodes that the others have never heard of, is forced again without
+/// these, and is lost. The three nodes that the first force has left out are still a majority by
+/// their own votes, so they must stay off until the two have quorum.
+pub(crate) fn after_two_forces_the_nodes_of_the_later_one_return_first() {
+    let alone = |at_ms| (at_ms, fault(3, Fault::Partition(0b1000), 4000));
+    let mut plan = Plan::of(
+        4,
+        &[
+            alone(0),
+            (10, Step::Force(3, ForceBy::Removal)),
+            (6000, change(3, Change::Add(4))),
+            (9000, change(3, Change::Add(5))),
+            alone(12_000),
+            (15_000, Step::Force(3, ForceBy::Command)),
+            (20_000, Step::Lose(3)),
+        ],
+    );
+    plan.end = Duration::from_secs(22);
+    let tally = plan_holds(&plan);
+    assert_eq!(tally.of("force", "applied"), 2, "{tally}");
+    assert_eq!(tally.of("node add", "applied"), 2, "{tally}");
+}
+
+/// Node 1 drops node 2 by an edit, rotates the key, and takes the edit back. All files are alike
+/// again, but node 2 has the former key.
+pub(crate) fn an_edit_that_is_taken_back_after_a_rotation_needs_the_key_too() {
+    let edit = HandEdit {
+        change: Change::Remove(1),
+        raises_version: false,
+        copies: u8::MAX,
+        then: Then::Restart,
+    };
+    let mut plan = Plan::of(
+        2,
+        &[
+            (0, Step::Edit(0, edit)),
+            (6000, rotate(0)),
+            (8000, Step::TakeBack(Then::Reload)),
+        ],
+    );
+    plan.file.tie = Tie::Lowest;
+    let tally = plan_holds(&plan);
+    assert_eq!(tally.of("key rotate", "applied"), 1, "{tally}");
+    assert_eq!(tally.of("finished at the end", "an edit"), 1, "{tally}");
+}
+
 /// Node 1 cannot store the removal of node 2, so both meet again after a blackout. When node 2 has failed
 /// and the disk works, the files and votes are final. But the view still waits for the lease of node 2.
 pub(crate) fn a_removal_that_is_stored_while_the_view_waits_is_followed_by_a_change() {

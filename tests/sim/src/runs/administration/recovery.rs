@@ -10,7 +10,8 @@
 //!   its removal.
 //! - If a file that was written by hand is not on all nodes yet, or was not reloaded, one file is
 //!   copied to all and reloaded. A file without a version counts as such: no peer replaces it.
-//!   Daemons that this file lacks are stopped, because their files would block the reload.
+//!   Daemons that this file lacks are stopped, because their files would block the reload. Machines
+//!   that it lists again get the present key.
 //! - A removed machine that has returned is stopped, if it keeps a node outside that no longer
 //!   knows it.
 //! - If lost disks had half of the votes, quorum is forced. That includes the votes of a removal
@@ -117,12 +118,13 @@ impl Administrator {
         let Some((on, file)) = leader.or(newest) else {
             // All nodes that were forced are lost, and so is what they have decided.
             self.forces.push(self.issued.len());
-            return self
-                .world
-                .machines
-                .all
-                .iter_mut()
-                .for_each(|machine| machine.is_fenced = false);
+            // Those that an earlier force has left out stay off, because they may not reach the rest.
+            let forces = |machine| self.number(machine).map_or(0, |number| number.forced);
+            let last = fenced.clone().map(forces).max();
+            for machine in Vec::from_iter(fenced.filter(|it| Some(forces(*it)) == last)) {
+                self.world.machines.all[machine].is_fenced = false;
+            }
+            return;
         };
         let is_back =
             |machine: usize| self.running(machine).is_none() || self.members(on).contains(&machine);
@@ -194,7 +196,12 @@ impl Administrator {
             .flatten();
         let is_by_hand =
             |file: ConfigFile| file.version == 0 || self.made[usize::from(file.serial)].is_by_hand;
+        // An edit that lists a machine again must bring it the key that it has missed.
+        let lacks_key = |it: &usize| {
+            self.is_ready(*it) && self.was_unlisted(*it) && self.has_unknown_key(*it, on)
+        };
         self.owes_reload
+            || is_by_hand(file) && concerned.iter().any(lacks_key)
             || files.clone().any(is_by_hand) && files.clone().any(|other| other != file)
     }
 
