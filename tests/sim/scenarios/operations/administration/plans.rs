@@ -575,6 +575,52 @@ pub(crate) fn an_edit_that_is_taken_back_after_a_rotation_needs_the_key_too() {
     assert_eq!(tally.of("finished at the end", "an edit"), 1, "{tally}");
 }
 
+/// Node 2 is away during a change. Node 3 is away during the next one, which the administrator then
+/// overwrites on the other nodes with an edit of node 2's old file. After a blackout, node 3's file wins.
+pub(crate) fn a_change_that_is_overwritten_by_hand_on_all_nodes_may_be_lost() {
+    let edit = HandEdit {
+        change: Change::Token(20),
+        raises_version: false,
+        copies: 0b1_1011,
+        then: Then::Nothing,
+    };
+    let mut plan = Plan::of(
+        5,
+        &[
+            (0, fault(1, Fault::Isolation, 12_000)),
+            (3000, change(0, Change::Token(12))),
+            (4000, fault(2, Fault::Isolation, 16_000)),
+            (7000, change(0, Change::Token(14))),
+            (8000, Step::Edit(1, edit)),
+            (8100, fault(0, Fault::Blackout, 1000)),
+        ],
+    );
+    plan.end = Duration::from_secs(40);
+    let tally = plan_holds(&plan);
+    assert_eq!(tally.of("config set", "applied"), 3, "{tally}");
+    assert_eq!(tally.of("finished at the end", "an edit"), 0, "{tally}");
+}
+
+/// Node 2 joins a forced node 1 behind a partition, and is removed again. Node 3, which the force has
+/// left out, has a file without a version, and meets node 2 first.
+pub(crate) fn a_node_returns_once_the_removed_machine_in_its_ring_is_stopped() {
+    let mut plan = Plan::of(
+        3,
+        &[
+            (0, fault(0, Fault::Partition(0b1001), 30_000)),
+            (10, Step::Force(0, ForceBy::Removal)),
+            (4000, change(0, Change::Add(1))),
+            (7000, change(0, Change::Add(3))),
+            (10_000, change(0, Change::Remove(1))),
+        ],
+    );
+    plan.file.version = 0;
+    plan.end = Duration::from_secs(11);
+    let tally = plan_holds(&plan);
+    let stopped = tally.of("finished at the end", "a removed machine stopped");
+    assert_eq!(stopped, 1, "{tally}");
+}
+
 /// Node 1 cannot store the removal of node 2, so both meet again after a blackout. When node 2 has failed
 /// and the disk works, the files and votes are final. But the view still waits for the lease of node 2.
 pub(crate) fn a_removal_that_is_stored_while_the_view_waits_is_followed_by_a_change() {

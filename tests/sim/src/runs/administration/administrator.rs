@@ -39,6 +39,8 @@ pub(super) struct Administrator {
     pub(super) watch: QuorumWatch,
     /// The files that were written by hand on one machine only.
     pub(super) lone_edits: Vec<(usize, ConfigFile)>,
+    /// The files whose last copy or descendant the administrator has overwritten by hand.
+    pub(super) overwritten: Vec<u8>,
     /// The files that the last edit has replaced.
     replaced: Vec<(usize, ConfigFile)>,
     /// The time from which the plan counts.
@@ -125,6 +127,7 @@ impl Administrator {
             owes_reload: false,
             watch: QuorumWatch::default(),
             lone_edits: Vec::new(),
+            overwritten: Vec::new(),
             replaced: Vec::new(),
             start: Instant::ZERO,
         };
@@ -500,7 +503,18 @@ impl Administrator {
     pub(super) fn write(&mut self, machine: usize, file: ConfigFile) {
         file.listed()
             .for_each(|listed| self.may_join[listed] = true);
+        let before = self.file(machine);
         self.world.machines.all[machine].files.set_config(file);
+        let lines = (0..MACHINES).filter_map(|it| self.file(it));
+        let kept = Vec::from_iter(lines.flat_map(|it| self.line(it.serial)));
+        let line = before.into_iter().flat_map(|it| self.line(it.serial));
+        let gone = Vec::from_iter(line.filter(|serial| !kept.contains(serial)));
+        self.overwritten.extend(gone);
+    }
+
+    /// A file's serial, and those of the files that it descends from.
+    pub(super) fn line(&self, serial: u8) -> impl Iterator<Item = u8> {
+        std::iter::successors(Some(serial), |it| self.made[usize::from(*it)].parent)
     }
 
     /// Forces quorum, with the care that the manual demands: all other machines are switched off

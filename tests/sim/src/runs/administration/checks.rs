@@ -269,9 +269,8 @@ impl Administrator {
     /// Whether the last file does not descend from a file, although the administrator has not
     /// overwritten that.
     fn is_lost(&self, serial: u8, last: u8) -> bool {
-        let made = |serial: u8| self.made[usize::from(serial)];
-        let mut line = std::iter::successors(Some(last), |serial| made(*serial).parent);
-        !line.any(|other| other == serial || made(other).is_by_hand)
+        let is_kept = |other: u8| other == serial || self.made[usize::from(other)].is_by_hand;
+        !self.line(last).any(is_kept) && !self.overwritten.contains(&serial)
     }
 
     /// The state of all machines, for a report.

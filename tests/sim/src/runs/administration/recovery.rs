@@ -291,7 +291,7 @@ impl Administrator {
     }
 
     /// A member that a file removes, while a node that already uses this file is outside of the
-    /// ring.
+    /// ring. Or a removed machine in the ring of such a node: its reload has said that it must stop.
     fn obstructing(&self, on: usize) -> Option<usize> {
         let members = self.members(on);
         let is_used_outside = |file: &ConfigFile| {
@@ -302,7 +302,16 @@ impl Administrator {
             .iter()
             .filter_map(|member| self.file(*member))
             .filter(is_used_outside);
-        files.find_map(|file| members.iter().copied().find(|member| !file.lists(*member)))
+        let inside = files.find_map(|file| members.iter().copied().find(|it| !file.lists(*it)));
+        inside.or_else(|| {
+            let file = self.running(on)?;
+            let is_outside = |it: &usize| !members.contains(it) && self.running(*it) == Some(file);
+            let mut beside = file
+                .listed()
+                .filter(is_outside)
+                .flat_map(|it| self.members(it));
+            beside.find(|it| !file.lists(*it) && self.is_ready(*it))
+        })
     }
 
     /// Whether a disk knows a voter set in which lost disks, and machines that are off for force,
