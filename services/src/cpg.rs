@@ -870,9 +870,7 @@ fn announce(group: &Group, change: MembershipChange<'_>, out: &mut Outbox) {
             joined,
             left,
         };
-        // The newest connection comes first, as in corosync. It is usually the one that has joined
-        // and waits for this event, and waking a hundred others takes milliseconds.
-        for &client in group.listeners().iter().rev() {
+        for &client in group.listeners() {
             out.notify(client, event.clone());
         }
     }
