@@ -322,6 +322,12 @@ impl Server {
         match connection.state {
             State::Open => {
                 connection.state = State::Closing;
+                // Multicasts have no reply, so the client must learn from its next doorbell that
+                // nobody reads them. From now on, only its hang-up is an event.
+                let socket = &connection.peer.socket;
+                let key = EventData::new_u64(client.0);
+                let _ = epoll::modify(&self.epoll, socket, key, EventFlags::empty());
+                let _ = rustix::net::shutdown(socket, rustix::net::Shutdown::Read);
                 let at = Instant::now() + CLOSING_TIME;
                 self.closing.push_back(CloseDeadline { at, client });
             }

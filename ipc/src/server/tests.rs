@@ -358,6 +358,20 @@ fn a_client_is_served_over_both_transports() {
 }
 
 #[test]
+fn a_multicast_fails_once_the_server_has_disconnected_its_sender() {
+    let running = Running::start("closing", Transport::SharedMemory, Limits::default());
+    let (mut client, id) = running.join();
+    running.multicast(&mut client, 10);
+    running.with(move |server| server.disconnect(id));
+    let request = cpg::Request::Multicast {
+        guarantee: 0,
+        message: vec![0; 10].into(),
+    };
+    let sent = client.requests.try_send(&request, Urgency::Multicast);
+    assert!(sent.is_err(), "{sent:?}");
+}
+
+#[test]
 fn files_lose_their_names_when_the_client_has_mapped_them() {
     let running = Running::start("names", Transport::SharedMemory, Limits::default());
     let socket = dial(&running.instance).expect("it listens");
