@@ -153,7 +153,10 @@ impl Routes {
     }
 
     async fn wait_for_turn(&self, caller: Caller) {
-        while caller.right < Right::Own {
+        if caller.right >= Right::Own {
+            return;
+        }
+        loop {
             let admitted = self
                 .limit
                 .lock()
