@@ -38,8 +38,9 @@ pub(crate) struct Interfaces {
 /// Returns whether all chosen rows were measured.
 pub(crate) fn run(options: &Interfaces) -> bool {
     let cases = cases::chosen(&options.only);
-    if cases.is_empty() {
-        eprintln!("bench: no row has these words; --list prints all rows");
+    let is_unknown = |words: &&String| cases::chosen(std::slice::from_ref(*words)).is_empty();
+    if let Some(words) = options.only.iter().find(is_unknown) {
+        eprintln!("bench: no row has the words {words:?}; --list prints all rows");
         return false;
     }
     if options.list {
