@@ -48,6 +48,7 @@ tests! {
     an_edit_that_is_taken_back_after_a_rotation_needs_the_key_too,
     a_change_that_is_overwritten_by_hand_on_all_nodes_may_be_lost,
     a_node_returns_once_the_removed_machine_in_its_ring_is_stopped,
+    quorum_returns_once_the_removed_machine_beside_a_needed_node_is_stopped,
     a_removal_that_is_stored_while_the_view_waits_is_followed_by_a_change,
     a_reload_that_favours_absent_nodes_keeps_quorum,
 }

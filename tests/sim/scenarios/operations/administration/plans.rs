@@ -621,6 +621,37 @@ pub(crate) fn a_node_returns_once_the_removed_machine_in_its_ring_is_stopped() {
     assert_eq!(stopped, 1, "{tally}");
 }
 
+/// The same while no node has quorum. Node 1 has become the only voter, and after a restart needs
+/// node 3, which its file lists again. But node 3 still counts node 2, and is in a ring with it.
+pub(crate) fn quorum_returns_once_the_removed_machine_beside_a_needed_node_is_stopped() {
+    let edit = |on, change, then| {
+        let edit = HandEdit {
+            change,
+            raises_version: false,
+            copies: u8::MAX,
+            then,
+        };
+        Step::Edit(on, edit)
+    };
+    let mut plan = Plan::of(
+        3,
+        &[
+            (0, fault(1, Fault::PowerCut, 25_000)),
+            (15_000, edit(0, Change::Remove(1), Then::Nothing)),
+            (16_000, fault(0, Fault::Isolation, 30_000)),
+            (16_010, edit(2, Change::Keep(0b100), Then::Restart)),
+            (22_000, edit(0, Change::Keep(1), Then::Reload)),
+            (28_000, Step::TakeBack(Then::Restart)),
+        ],
+    );
+    plan.file.version = 0;
+    plan.file.tie = Tie::Lowest;
+    plan.file.last_man_standing = true;
+    let tally = plan_holds(&plan);
+    let stopped = tally.of("finished at the end", "a removed machine stopped");
+    assert_eq!(stopped, 1, "{tally}");
+}
+
 /// Node 1 cannot store the removal of node 2, so both meet again after a blackout. When node 2 has failed
 /// and the disk works, the files and votes are final. But the view still waits for the lease of node 2.
 pub(crate) fn a_removal_that_is_stored_while_the_view_waits_is_followed_by_a_change() {

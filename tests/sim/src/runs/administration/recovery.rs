@@ -141,6 +141,7 @@ impl Administrator {
                 && !self.is_blank(*machine)
                 && self.has_unknown_key(*machine, on)
         };
+        let obstructing = self.obstructing(on).filter(|_| leader.is_some());
         let needs_force = if leader.is_some() {
             self.has_lost_half(on)
         } else {
@@ -170,7 +171,7 @@ impl Administrator {
         {
             self.wipe(machine);
             "an interrupted join repeated"
-        } else if let Some(machine) = self.obstructing(on).filter(|_| leader.is_some()) {
+        } else if let Some(machine) = obstructing.or_else(|| self.beside_outsider(on, file)) {
             self.stop_for_good(machine);
             "a removed machine stopped"
         } else if leader.is_some() && self.run(on, Command::Replace).is_some() {
@@ -291,7 +292,7 @@ impl Administrator {
     }
 
     /// A member that a file removes, while a node that already uses this file is outside of the
-    /// ring. Or a removed machine in the ring of such a node: its reload has said that it must stop.
+    /// ring.
     fn obstructing(&self, on: usize) -> Option<usize> {
         let members = self.members(on);
         let is_used_outside = |file: &ConfigFile| {
@@ -302,16 +303,19 @@ impl Administrator {
             .iter()
             .filter_map(|member| self.file(*member))
             .filter(is_used_outside);
-        let inside = files.find_map(|file| members.iter().copied().find(|it| !file.lists(*it)));
-        inside.or_else(|| {
-            let file = self.running(on)?;
-            let is_outside = |it: &usize| !members.contains(it) && self.running(*it) == Some(file);
-            let mut beside = file
-                .listed()
-                .filter(is_outside)
-                .flat_map(|it| self.members(it));
-            beside.find(|it| !file.lists(*it) && self.is_ready(*it))
-        })
+        files.find_map(|file| members.iter().copied().find(|member| !file.lists(*member)))
+    }
+
+    /// A removed machine in the ring of a node that is outside, although it uses this file. That
+    /// node's reload has said that the machine must stop.
+    fn beside_outsider(&self, on: usize, file: ConfigFile) -> Option<usize> {
+        let members = self.members(on);
+        let is_outside = |it: &usize| !members.contains(it) && self.running(*it) == Some(file);
+        let mut beside = file
+            .listed()
+            .filter(is_outside)
+            .flat_map(|it| self.members(it));
+        beside.find(|it| !file.lists(*it) && self.is_ready(*it))
     }
 
     /// Whether a disk knows a voter set in which lost disks, and machines that are off for force,
