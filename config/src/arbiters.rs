@@ -20,7 +20,6 @@ use protocol::arbiter::{ArbiterKeyId, ArbiterSecret, PORT};
 use crate::{
     address,
     diagnostic::quoted,
-    durable,
     host_lookup::Host,
     keyfile::{self, KeyFileError},
 };

@@ -8,13 +8,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use durable::{allow_missing, with_ending};
 use protocol::{
     crypto::{ClusterKey, ClusterSecret, Fingerprint, Protection},
     links::LinkSettings,
 };
 use zeroize::Zeroizing;
-
-use crate::durable::{self, allow_missing, with_ending};
 
 /// Minimum length of a key, in bytes.
 pub const KEY_BYTES_MIN: usize = LinkSettings::KEY_BYTES_MIN;

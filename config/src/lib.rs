@@ -16,7 +16,6 @@ pub mod convert;
 mod delta;
 mod detection;
 pub mod diagnostic;
-pub mod durable;
 pub mod edit;
 mod host_lookup;
 pub mod invitation;

@@ -3,8 +3,9 @@
 
 use std::{fs, io, os::unix::fs::MetadataExt as _, path::Path};
 
+use durable::{allow_missing, with_ending};
+
 use crate::{
-    durable::{self, allow_missing, with_ending},
     neighbour::{CONF, NATIVE, is_placeholder},
     parser::file::read_text,
 };

@@ -157,7 +157,7 @@ fn check_disk(state_dir: &StateDir) -> Disk {
         free_bytes: rustix::fs::statvfs(state_dir.path())
             .ok()
             .map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize)),
-        is_volatile: config::durable::is_volatile(state_dir.path()),
+        is_volatile: durable::is_volatile(state_dir.path()),
         error: written.as_ref().err().map(ToString::to_string),
         write_us: written.ok(),
     }

@@ -23,7 +23,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use config::{arbiters, durable};
+use config::arbiters;
 use protocol::arbiter::ArbiterSecret;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 

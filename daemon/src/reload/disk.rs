@@ -14,11 +14,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use config::{
-    Config,
-    durable::{self, allow_missing, with_ending},
-    keyfile,
-};
+use config::{Config, keyfile};
+use durable::{allow_missing, with_ending};
 use services::store::{
     DiskStep, FileKind, FileName, FileStamp, SideFiles, Suffix, WriteError, WriteJob,
 };

@@ -125,7 +125,7 @@ fn create(path: &Path) -> Result<File, KeygenError> {
 fn write(mut file: File, path: &Path, key: &[u8]) -> Result<(), KeygenError> {
     file.write_all(key)
         .and_then(|()| file.sync_all())
-        .and_then(|()| config::durable::sync_directory(path))
+        .and_then(|()| durable::sync_directory(path))
         .map_err(|cause| KeygenError::Write {
             path: path.to_owned(),
             cause,

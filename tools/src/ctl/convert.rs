@@ -11,8 +11,8 @@ use clap::Args;
 use config::{
     CONF, Diagnostics, NATIVE,
     convert::{Change, Conversion, Fate, convert, is_toml, pointer, to_conf},
-    durable::with_ending,
 };
+use durable::with_ending;
 use serde_json::{Value, json};
 
 use super::{Exit, config::refused, print, print_json};

@@ -231,7 +231,7 @@ fn add_host(state: &mut NodeState, keys: &Keys) {
         .unwrap_or(STATE_DIR)
         .to_owned();
     host.disk = Some(Disk {
-        is_volatile: config::durable::is_volatile(Path::new(&host.state_dir)),
+        is_volatile: durable::is_volatile(Path::new(&host.state_dir)),
         ..Disk::default()
     });
 }

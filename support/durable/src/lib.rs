@@ -9,7 +9,10 @@ use std::{
 };
 
 /// Replaces a file atomically and durably, with these permissions.
-pub(crate) fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+///
+/// # Errors
+/// If a step fails. The file then has its old content or the new one.
+pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let temporary = with_ending(path, ".tmp");
     allow_missing(fs::remove_file(&temporary))?;
     create(&temporary, bytes, mode)?;
