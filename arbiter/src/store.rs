@@ -72,22 +72,14 @@ impl Store {
         if !path.exists() {
             self.remove_record(invitation.key.id())?;
         }
-        let draft = path.with_extension("new");
-        let _ = fs::remove_file(&draft);
-        // The directory belongs to the service, so root must not follow a link in it.
-        let mut file = File::options()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&draft)?;
-        if rustix::process::geteuid().is_root() {
+        durable::replace_with(&path, invitation.to_text().as_bytes(), |file| {
+            if !rustix::process::geteuid().is_root() {
+                return Ok(());
+            }
+            // The service runs as the owner of the directory.
             let owner = directory.metadata()?;
-            fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
-        }
-        file.write_all(invitation.to_text().as_bytes())?;
-        file.sync_all()?;
-        fs::rename(draft, path)?;
-        directory.sync_all()
+            fchown(file, Some(owner.uid()), Some(owner.gid()))
+        })
     }
 
     pub(crate) fn remove(&self, invitation: &Invitation) -> io::Result<()> {
@@ -125,10 +117,7 @@ impl Store {
     }
 
     fn remove_record(&self, key: ArbiterKeyId) -> io::Result<()> {
-        match fs::remove_file(self.record_path(key)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            result => result,
-        }
+        durable::allow_missing(fs::remove_file(self.record_path(key)))
     }
 
     pub(crate) fn record_path(&self, key: ArbiterKeyId) -> PathBuf {

@@ -53,7 +53,7 @@ pub fn secret_file(key_file: &Path, id: ArbiterKeyId) -> PathBuf {
 /// Writes that file, atomically and durably.
 ///
 /// # Errors
-/// If it cannot be written. A file whose name ends in `.tmp` may be left.
+/// If it cannot be written.
 pub fn store_secret(file: &Path, secret: &ArbiterSecret) -> io::Result<()> {
     durable::replace(file, &secret.0, keyfile::MODE)
 }

@@ -3,11 +3,7 @@
 //! They are in `/var/lib/corosync-agent`, of which the daemon sees only the directory `status`, and
 //! cannot write that.
 
-use std::{
-    fs::{self, File},
-    io::{self, Write as _},
-    path::Path,
-};
+use std::{fs, io, path::Path};
 
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -32,24 +28,14 @@ pub(super) fn store(path: &str, value: &impl Serialize) -> Result<(), Failure> {
 /// Replaces a file on stable storage. After a failure, it has the old text or the new one.
 pub(super) fn write(path: &str, text: &str) -> Result<(), Failure> {
     let directory = Path::new(path).parent().expect("the path is absolute");
-    let replace = || -> io::Result<()> {
-        fs::create_dir_all(directory)?;
-        let mut file = tempfile::NamedTempFile::new_in(directory)?;
-        writeln!(file, "{text}")?;
-        file.as_file().sync_all()?;
-        file.persist(path)?;
-        File::open(directory)?.sync_all()
-    };
-    replace().map_err(|error| Failure::new(format_args!("cannot write {path}: {error}")))
+    fs::create_dir_all(directory)
+        .and_then(|()| durable::replace(Path::new(path), format!("{text}\n").as_bytes(), 0o600))
+        .map_err(|error| Failure::new(format_args!("cannot write {path}: {error}")))
 }
 
 /// Removes a file if it exists.
 pub(super) fn remove(path: impl AsRef<Path>) -> Result<(), Failure> {
-    match fs::remove_file(&path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Failure::new(format_args!(
-            "cannot remove {}: {error}",
-            path.as_ref().display()
-        ))),
-        _ => Ok(()),
-    }
+    let path = path.as_ref();
+    durable::allow_missing(fs::remove_file(path))
+        .map_err(|error| Failure::new(format_args!("cannot remove {}: {error}", path.display())))
 }

@@ -236,19 +236,18 @@ fn write_new(path: &Path, text: &str, mode: u32) -> io::Result<()> {
 fn leave_pointer(old: &Path, new: &Path) -> io::Result<PathBuf> {
     // The daemon uses files ending in `.new` for other purposes.
     let kept = with_ending(old, ".old");
-    let temporary = with_ending(old, ".pointer");
-    write_new(
-        &temporary,
-        &pointer(&path::absolute(new)?, &path::absolute(&kept)?),
-        config::replace::MODE,
-    )?;
-    let replaced = fs::hard_link(old, &kept).and_then(|()| fs::rename(&temporary, old));
-    replaced.map_err(|error| {
-        let _ = fs::remove_file(&temporary);
-        if error.kind() != io::ErrorKind::AlreadyExists {
-            return error;
+    let text = pointer(&path::absolute(new)?, &path::absolute(&kept)?);
+    fs::hard_link(old, &kept).map_err(|error| match error.kind() {
+        io::ErrorKind::AlreadyExists => {
+            io::Error::other(format!("{} already exists", kept.display()))
         }
-        io::Error::other(format!("{} already exists", kept.display()))
+        _ => error,
+    })?;
+    durable::replace(old, text.as_bytes(), config::replace::MODE).inspect_err(|_| {
+        // A second try needs the name. If only the last sync has failed, it is the text's only one.
+        if kept.symlink_metadata().is_ok_and(|it| it.nlink() > 1) {
+            let _ = fs::remove_file(&kept);
+        }
     })?;
     Ok(kept)
 }

@@ -482,12 +482,8 @@ fn the_old_file_can_become_a_pointer_to_the_new_one() {
     assert_eq!(code, 1);
     assert!(said.contains(&format!("{kept} already exists")), "{said}");
     assert_eq!(fs::read_to_string(&kept).expect("it is kept"), text);
-    for half_done in ["corosync.conf.pointer", "second.toml"] {
-        assert!(
-            !fs::exists(path(half_done)).expect("the directory is ours"),
-            "{half_done}"
-        );
-    }
+    let files = fs::read_dir(directory.path()).expect("the directory is ours");
+    assert_eq!(files.count(), 3, "nothing is half done");
     assert_eq!(run(&["--pointer"]).0, 2, "there is no new file to point to");
 }
 
