@@ -12,6 +12,22 @@ pub fn is_unprintable(character: char) -> bool {
         )
 }
 
+/// Writes the characters that `is_special` selects as Rust does, such as `\n` and `\u{1b}`.
+pub fn escape(text: &str, is_special: impl Fn(char) -> bool) -> Cow<'_, str> {
+    if !text.contains(&is_special) {
+        return Cow::Borrowed(text);
+    }
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        if is_special(character) {
+            escaped.extend(character.escape_default());
+        } else {
+            escaped.push(character);
+        }
+    }
+    Cow::Owned(escaped)
+}
+
 /// A path or a name as one word of a shell command.
 pub fn shell_word(text: &str) -> Cow<'_, str> {
     // Only a text with a NUL cannot be quoted, and no path or name has one.

@@ -262,7 +262,7 @@ impl Report {
         self.list.push(Diagnostic {
             location: location.clone(),
             severity,
-            message: printable(message),
+            message: api::escape(&message, is_hidden).into_owned(),
             ignored: None,
         });
     }
@@ -279,26 +279,11 @@ impl From<Report> for Diagnostics {
     }
 }
 
-/// Escapes the characters that a reader would not see, or that could send commands to a terminal.
-fn printable(message: String) -> String {
-    if !message.contains(is_hidden) {
-        return message;
-    }
-    let mut line = String::with_capacity(message.len());
-    for character in message.chars() {
-        if is_hidden(character) {
-            line.extend(character.escape_default());
-        } else {
-            line.push(character);
-        }
-    }
-    line
-}
-
 /// Quotes a value from the file for a message, and shortens it after 64 characters.
 pub(crate) fn quoted(text: &str) -> String {
     const CHARS_MAX: usize = 64;
-    let shown = printable(text.chars().take(CHARS_MAX).collect());
+    let start: String = text.chars().take(CHARS_MAX).collect();
+    let shown = api::escape(&start, is_hidden);
     let more = text.chars().nth(CHARS_MAX).map_or("", |_| "…");
     format!("\"{shown}{more}\"")
 }

@@ -5,7 +5,6 @@
 //! counted, and the daemon continues.
 
 mod destinations;
-mod escape;
 mod event_line;
 mod format;
 mod journal;

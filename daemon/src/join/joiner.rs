@@ -211,11 +211,7 @@ fn tell(message: impl Display) {
 }
 
 fn printable(text: &str) -> String {
-    let escape = |letter: char| match letter {
-        '\n' | '"' | '\'' | '\\' => letter.to_string(),
-        _ => letter.escape_debug().to_string(),
-    };
-    text.chars().map(escape).collect()
+    api::escape(text, |letter| api::is_unprintable(letter) && letter != '\n').into_owned()
 }
 
 /// Reads one line from standard input. A terminal gets a prompt, and does not echo it.

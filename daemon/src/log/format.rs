@@ -17,7 +17,7 @@ use tracing_subscriber::{
     registry::LookupSpan,
 };
 
-use super::{escape::escape, journal};
+use super::journal;
 
 /// Formats a log line: `2026-11-20T12:03:18.123Z INFO node 3 (gamma) is reachable`. The journal adds
 /// its own time. Lines for developers name their module: `DEBUG ring: entering GATHER ring.seq=4`.
@@ -131,8 +131,8 @@ where
         } else {
             text = self.names.add_to(&text);
         }
-        escape(&text, &mut line)?;
-        writeln!(line)?;
+        // Names from clients and peers must not forge a line, or send commands to a terminal.
+        writeln!(line, "{}", api::escape(&text, api::is_unprintable))?;
         if let Prefix::Journal { .. } = self.prefix {
             journal::write_fields(event, &mut line)
         } else {

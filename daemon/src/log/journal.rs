@@ -16,8 +16,6 @@ use tracing::{
 };
 use tracing_subscriber::fmt::format::Writer;
 
-use super::escape::escape;
-
 /// The two ways into the journal.
 ///
 /// The unit mounts the journal's socket into the daemon's view of `/run`. After a restart of
@@ -68,9 +66,7 @@ pub(super) fn write_fields(event: &Event<'_>, entry: &mut Writer<'_>) -> fmt::Re
             .push(("RING".to_owned(), format!("{rep}.{seq}")));
     }
     for (name, value) in &fields.others {
-        write!(entry, "{name}=")?;
-        escape(value, entry)?;
-        writeln!(entry)?;
+        writeln!(entry, "{name}={}", api::escape(value, api::is_unprintable))?;
     }
     match fields.kind {
         Some(kind) => writeln!(entry, "MESSAGE_ID={}", message_id(kind)),

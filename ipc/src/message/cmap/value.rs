@@ -259,13 +259,7 @@ impl fmt::Display for Value {
             Self::U64(value) => write!(f, "{value}"),
             Self::Float(value) => write!(f, "{value:.6}"),
             Self::Double(value) => write!(f, "{value:.6}"),
-            Self::String(text) => text.to_string().chars().try_for_each(|character| {
-                if character.is_control() {
-                    write!(f, "{}", character.escape_default())
-                } else {
-                    write!(f, "{character}")
-                }
-            }),
+            Self::String(text) => f.write_str(&api::escape(&text.to_string(), api::is_unprintable)),
             Self::Binary(bytes) => write!(f, "{}", bytes.escape_ascii()),
         }
     }

@@ -90,6 +90,8 @@ mod tests {
         );
         assert_eq!(printed(&text, plain), "a.key (str) = hello world\n");
         assert_eq!(printed(&text, quiet), "hello world\n");
+        let reversing = Value::String(Text::new("a\u{202e}b\n"));
+        assert_eq!(printed(&reversing, quiet), "a\\u{202e}b\\n\n");
         assert_eq!(printed(&binary, plain), "a.key (bin)\n");
         assert_eq!(
             printed(&binary, bytes),
