@@ -132,21 +132,16 @@ pub(crate) fn keep_freed_memory() {
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, hint::black_box};
+    use std::hint::black_box;
+
+    use procfs_core::{FromRead as _, process::Stat};
 
     use super::*;
 
     /// The page faults of this thread that needed no disk (`minflt` in proc_pid_stat(5)).
     fn page_faults() -> usize {
-        let stat =
-            fs::read_to_string("/proc/thread-self/stat").expect("the kernel has the figures");
-        // The name of the thread can have spaces.
-        let (_, fields) = stat.rsplit_once(')').expect("a name in parentheses");
-        fields
-            .split_whitespace()
-            .nth(7)
-            .and_then(|faults| faults.parse().ok())
-            .expect("a number")
+        let stat = Stat::from_file("/proc/thread-self/stat").expect("the kernel has the figures");
+        stat.minflt as usize
     }
 
     #[test]

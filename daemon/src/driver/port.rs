@@ -6,12 +6,9 @@
     reason = "runs on a thread of its own"
 )]
 
-use std::{
-    fs::File,
-    io::Read,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    sync::mpsc,
-};
+use std::{fs::File, io::Read, net::SocketAddr, sync::mpsc};
+
+use procfs_core::{ExplicitSystemInfo, FromBufReadSI as _, net::UdpNetEntries};
 
 use crate::worker::Worker;
 
@@ -37,38 +34,28 @@ fn user_of(address: SocketAddr) -> Option<u32> {
             File::open(table)
                 .and_then(|table| table.take(TABLE_BYTES_MAX).read_to_string(&mut text))
                 .ok()?;
-            text.lines().find_map(|line| user_in(line, address))
+            user_in(&text, address)
         })
 }
 
-/// The user in one line of the kernel's table, if the line is about this address.
-fn user_in(line: &str, wanted: SocketAddr) -> Option<u32> {
-    let mut fields = line.split_whitespace();
-    let (address, port) = fields.nth(1)?.split_once(':')?;
-    let address = parse_address(address)?.to_canonical();
-    let is_meant = address == wanted.ip() || address.is_unspecified();
-    if !is_meant || u16::from_str_radix(port, 16) != Ok(wanted.port()) {
-        return None;
-    }
-    fields.nth(5)?.parse().ok()
+/// The user of this address in the kernel's table, whose last line may be cut off.
+fn user_in(table: &str, wanted: SocketAddr) -> Option<u32> {
+    let (lines, _) = table.rsplit_once('\n')?;
+    let UdpNetEntries(sockets) = UdpNetEntries::from_buf_read(lines.as_bytes(), &HOST).ok()?;
+    sockets.iter().find_map(|socket| {
+        let address = socket.local_address.ip().to_canonical();
+        let is_meant = address == wanted.ip() || address.is_unspecified();
+        (is_meant && socket.local_address.port() == wanted.port()).then_some(socket.uid)
+    })
 }
 
-/// An address as the kernel prints it: 32-bit words in hexadecimal, in host byte order.
-fn parse_address(text: &str) -> Option<IpAddr> {
-    let word = |index: usize| {
-        let digits = text.get(index * 8..index * 8 + 8)?;
-        Some(u32::from_str_radix(digits, 16).ok()?.to_ne_bytes())
-    };
-    match text.len() {
-        8 => Some(Ipv4Addr::from(word(0)?).into()),
-        32 => {
-            let words = [word(0)?, word(1)?, word(2)?, word(3)?];
-            let bytes: [u8; 16] = words.concat().try_into().ok()?;
-            Some(Ipv6Addr::from(bytes).into())
-        }
-        _ => None,
-    }
-}
+/// Of these, the table depends only on the byte order.
+const HOST: ExplicitSystemInfo = ExplicitSystemInfo {
+    is_little_endian: cfg!(target_endian = "little"),
+    boot_time_secs: 0,
+    ticks_per_second: 0,
+    page_size: 0,
+};
 
 /// About four thousand sockets. Any user can make the table longer, and the time to read it grows
 /// quadratically.
@@ -93,30 +80,25 @@ mod tests {
                 "{address}"
             );
         }
-        let line = " 7: 0100007F:151D 00000000:0000 07 00000000:00000000 00:00000000 00000000  65534        0 1 2 0 0";
-        assert_eq!(
-            user_in(line, "127.0.0.1:5405".parse().expect("an address")),
-            Some(65_534)
+    }
+
+    #[test]
+    fn a_socket_is_found_by_its_address_or_the_wildcard_in_a_table_that_is_cut_off() {
+        let rest = "00000000:0000 07 00000000:00000000 00:00000000 00000000";
+        let table = format!(
+            "  sl  local_address rem_address   st\n\
+             7: 0100007F:151D {rest} 65534 0 1 2 0 0\n\
+             8: 00000000000000000000000000000000:151F {rest} 33 0 1 2 0 0\n\
+             9: 0100"
         );
-        assert_eq!(
-            user_in(line, "127.0.0.2:5405".parse().expect("an address")),
-            None
-        );
-        assert_eq!(
-            user_in(line, "127.0.0.1:5406".parse().expect("an address")),
-            None
-        );
-        let all = "8: 00000000000000000000000000000000:151D 0:0 07 0:0 0:0 0 33 0 1 2 0 0";
-        assert_eq!(
-            user_in(all, "10.0.0.1:5405".parse().expect("an address")),
-            Some(33)
-        );
-        assert_eq!(
-            user_in(
-                "  sl  local_address rem_address   st",
-                "10.0.0.1:5405".parse().expect("an address")
-            ),
-            None
-        );
+        for (address, user) in [
+            ("127.0.0.1:5405", Some(65_534)),
+            ("127.0.0.2:5405", None),
+            ("127.0.0.1:5406", None),
+            ("10.0.0.1:5407", Some(33)),
+        ] {
+            let wanted = address.parse().expect("an address");
+            assert_eq!(user_in(&table, wanted), user, "{address}");
+        }
     }
 }

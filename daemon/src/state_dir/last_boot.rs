@@ -19,6 +19,7 @@
 
 use std::{fs, io, path::Path, time::Duration};
 
+use procfs_core::{FromRead as _, process::Stat};
 use protocol::Instant;
 
 use super::ring_seq_file::crc32;
@@ -40,14 +41,15 @@ pub(crate) struct MachineBoot {
 
 impl MachineBoot {
     pub(crate) fn current() -> Self {
-        let read = |path| fs::read_to_string(path).unwrap_or_default();
         let system = rustix::system::uname();
         let host = system.nodename().to_string_lossy();
-        let machine = read("/etc/machine-id") + &host;
+        let machine = fs::read_to_string("/etc/machine-id").unwrap_or_default() + &host;
         Self {
             machine: format!("{:08x}", crc32(machine.as_bytes())),
             id: boot_id(),
-            at: start_time(&read("/proc/1/stat")),
+            at: Stat::from_file("/proc/1/stat")
+                .ok()
+                .and_then(|first| start_time(first.starttime)),
         }
     }
 
@@ -93,11 +95,8 @@ pub(crate) fn boot_id() -> String {
     id.trim().replace('-', "")
 }
 
-/// Field 22 of `/proc/PID/stat`, on the clock of the node. See `proc_pid_stat(5)`.
-fn start_time(stat: &str) -> Option<Instant> {
-    // Field 2 is a name in parentheses, which may contain spaces.
-    let (_, from_field_3) = stat.rsplit_once(") ")?;
-    let ticks: u64 = from_field_3.split(' ').nth(22 - 3)?.parse().ok()?;
+/// The start of a process on the clock of the node, from its `starttime` in `proc_pid_stat(5)`.
+fn start_time(ticks: u64) -> Option<Instant> {
     let per_second = u32::try_from(rustix::param::clock_ticks_per_second()).ok()?;
     // The kernel has rounded down.
     let since_boot = Duration::from_secs(ticks.checked_add(1)?).checked_div(per_second)?;
@@ -152,9 +151,8 @@ mod tests {
     #[test]
     fn a_container_counts_from_the_start_of_its_first_process() {
         let ticks = 90 * rustix::param::clock_ticks_per_second() - 1;
-        let stat = format!("1 (a) b) S{} {ticks} 7\n", " 0".repeat(18));
         let expected = Instant::ZERO + Duration::from_secs(90);
-        assert_eq!(start_time(&stat), Some(expected));
-        assert_eq!(start_time(""), None);
+        assert_eq!(start_time(ticks), Some(expected));
+        assert!(MachineBoot::current().at.is_some());
     }
 }

@@ -26,6 +26,7 @@ use nix::{
     ifaddrs::{InterfaceAddress, getifaddrs},
     net::if_::InterfaceFlags,
 };
+use procfs_core::{FromRead as _, process::Stat};
 
 use super::original_file::FILE;
 use crate::{Failure, local_daemon::Daemon, node_list};
@@ -239,10 +240,8 @@ fn add_host(state: &mut NodeState, keys: &Keys) {
 /// `None` if its process is not found.
 fn is_real_time() -> Option<bool> {
     let pid: u32 = fs::read_to_string(PID_FILE).ok()?.trim().parse().ok()?;
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // Field 40 of proc_pid_stat(5) is the real-time priority. The third one follows the name.
-    let mut fields = stat.split_once("(corosync) ")?.1.split(' ');
-    Some(fields.nth(40 - 3)? != "0")
+    let stat = Stat::from_file(format!("/proc/{pid}/stat")).ok()?;
+    (stat.comm == "corosync").then_some(stat.rt_priority? != 0)
 }
 
 fn votes(state: &NodeState, info: &Info, keys: &Keys) -> Quorum {

@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use procfs_core::{FromRead as _, process::Stat};
 use rustix::{
     io::Errno,
     process::{self, Pid, Signal, WaitId, WaitIdOptions, WaitOptions, WaitStatus},
@@ -79,14 +80,10 @@ impl Supervisor {
         }
         process::set_child_subreaper(Some(process::getpid()))?;
         // A handler would undo nohup(1) for the child.
-        let status = fs::read_to_string("/proc/self/status")?;
-        let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-        let ignored = ignored
-            .and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok())
-            .unwrap_or(0);
+        let own = Stat::from_file("/proc/self/stat").map_err(io::Error::other)?;
         let passed = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2]
             .into_iter()
-            .filter(|n| (ignored >> (n - 1)) & 1 == 0);
+            .filter(|n| (own.sigignore >> (n - 1)) & 1 == 0);
         let mut source = SignalsInfo::<WithRawSiginfo>::new(passed.chain([SIGCHLD]))?;
         let (sender, signals) = mpsc::channel();
         let shares_terminal = terminal_group(process::getpid()).is_some();
@@ -269,16 +266,13 @@ impl Supervisor {
 
 impl ProcessStat {
     fn read(pid: Pid) -> Option<Self> {
-        let stat = fs::read(format!("/proc/{}/stat", pid.as_raw_pid())).ok()?;
-        // The name in parentheses can contain any byte.
-        let fields = std::str::from_utf8(stat.rsplit(|byte| *byte == b')').next()?).ok()?;
-        let field = |index| fields.split_whitespace().nth(index);
+        let stat = Stat::from_file(format!("/proc/{}/stat", pid.as_raw_pid())).ok()?;
         Some(Self {
             pid,
-            parent: parse_pid(field(1)?),
-            group: parse_pid(field(2)?),
-            has_terminal: field(4)? != "0",
-            is_zombie: field(0)? == "Z",
+            parent: valid_pid(stat.ppid),
+            group: valid_pid(stat.pgrp),
+            has_terminal: stat.tty_nr != 0,
+            is_zombie: stat.state == 'Z',
         })
     }
 }
@@ -295,8 +289,8 @@ fn children() -> io::Result<HashMap<Pid, Vec<ProcessStat>>> {
     if matches!(process::waitid(WaitId::All, look), Err(Errno::CHILD)) {
         return Ok(HashMap::new());
     }
-    let pids =
-        fs::read_dir("/proc")?.filter_map(|entry| parse_pid(entry.ok()?.file_name().to_str()?));
+    let pids = fs::read_dir("/proc")?
+        .filter_map(|entry| valid_pid(entry.ok()?.file_name().to_str()?.parse().ok()?));
     let mut children: HashMap<Pid, Vec<ProcessStat>> = HashMap::new();
     for found in pids.filter_map(ProcessStat::read) {
         if let Some(parent) = found.parent {
@@ -307,8 +301,8 @@ fn children() -> io::Result<HashMap<Pid, Vec<ProcessStat>>> {
 }
 
 /// A process that is just being reaped has the group -1.
-fn parse_pid(text: &str) -> Option<Pid> {
-    Pid::from_raw(text.parse().ok().filter(|number| *number > 0)?)
+fn valid_pid(number: i32) -> Option<Pid> {
+    Pid::from_raw(number.max(0))
 }
 
 pub(super) fn failed(error: io::Error) -> Failure {
