@@ -4,11 +4,12 @@
 
 mod lanes;
 
-use std::{fmt::Write, fs, path::PathBuf};
+use std::{fs, ops::Range, path::PathBuf};
 
 use clap::Args;
 use diagnosis::{Diagnosis, Facts, Incident, printable};
 use jiff::{Timestamp, tz::TimeZone};
+use maud::{DOCTYPE, Markup, PreEscaped, html};
 use serde::Serialize;
 
 use self::lanes::{Bar, State};
@@ -61,7 +62,7 @@ pub(super) fn run(report: &Report, daemon: &Daemon, as_json: bool) -> Result<Exi
         since_ms: report.period.since.as_millisecond(),
         offset,
     };
-    fs::write(&report.file, page.html())
+    fs::write(&report.file, page.html().into_string())
         .map_err(|error| Failure::new(format_args!("cannot write {file}: {error}")))?;
     let text = format!(
         "wrote {file} with {}\n",
@@ -78,107 +79,95 @@ pub(super) fn run(report: &Report, daemon: &Daemon, as_json: bool) -> Result<Exi
     Ok(Exit::Done)
 }
 
-// Writing to a string cannot fail.
 impl Page<'_> {
-    fn html(&self) -> String {
+    fn html(&self) -> Markup {
+        let title = match &self.facts.members.local.cluster_name {
+            Some(name) => format!("History of cluster {}", printable(name)),
+            None => "Cluster history".to_owned(),
+        };
         let Diagnosis {
-            names,
-            incidents,
-            notes,
-            now_ms,
-            ..
+            incidents, notes, ..
         } = self.diagnosis;
-        let name = self.facts.members.local.cluster_name.as_deref();
-        let title = name.map_or_else(
-            || "Cluster history".to_owned(),
-            |name| format!("History of cluster {}", escaped(name)),
-        );
-        let [since, until] = [self.since_ms, *now_ms].map(|time| self.time(time, "%Y-%m-%d %H:%M"));
-        let zone = TimeZone::system()
-            .iana_name()
-            .map(|name| format!(" ({})", escaped(name)))
-            .unwrap_or_default();
-        let legend: String = State::ALL
-            .iter()
-            .map(|(_, class, words)| format!("<span class=\"{class}\"><i></i>{words}</span>"))
-            .collect();
-        format!(
-            include_str!("html_report/page.html"),
-            style = include_str!("html_report/page.css"),
-            script = include_str!("html_report/page.js"),
-            title = title,
-            period = format_args!("{since} to {until}"),
-            zone = self.time(*now_ms, "UTC%:z") + &zone,
-            node = escaped(&names.label(self.facts.members.local.node)),
-            chart = self.chart(),
-            legend = legend,
-            count = count(incidents.len(), "incident"),
-            incidents = incidents
-                .iter()
-                .map(|incident| self.incident(incident))
-                .collect::<String>(),
-            notes = notes
-                .iter()
-                .map(|note| format!("<p class=\"faint\">{}</p>\n", with_code(note)))
-                .collect::<String>(),
-            events = self.events(),
-        )
+        html! {
+            (DOCTYPE)
+            html lang="en" {
+                head {
+                    meta charset="utf-8";
+                    meta name="viewport" content="width=device-width";
+                    title { (title) }
+                    style { (PreEscaped(include_str!("html_report/page.css"))) }
+                }
+                body {
+                    header { h1 { (title) } p.faint { (self.subtitle()) } }
+                    figure { (self.chart()) (caption()) }
+                    section {
+                        h2 { (count(incidents.len(), "incident")) }
+                        div {
+                            @for incident in incidents { (self.incident(incident)) }
+                            @for note in notes { p.faint { (with_code(note)) } }
+                        }
+                    }
+                    section { h2 { "Events of all nodes" } div { (self.events()) } }
+                    script { (PreEscaped(include_str!("html_report/page.js"))) }
+                }
+            }
+        }
     }
 
-    fn incident(&self, incident: &Incident) -> String {
+    fn subtitle(&self) -> String {
+        let now_ms = self.diagnosis.now_ms;
+        let [since, until] = [self.since_ms, now_ms].map(|time| self.time(time, "%Y-%m-%d %H:%M"));
+        let node = self.diagnosis.names.label(self.facts.members.local.node);
+        let offset = self.time(now_ms, "UTC%:z");
+        let zone = TimeZone::system()
+            .iana_name()
+            .map(|name| format!(" ({name})"))
+            .unwrap_or_default();
+        format!("{since} to {until}, collected on {node}. All times are {offset}{zone}.")
+    }
+
+    fn incident(&self, incident: &Incident) -> Markup {
         let problem = &incident.problem;
-        let start = incident.start_ms;
         let class = if incident.is_planned {
             "stopped"
         } else {
             "unplanned"
         };
-        let time = self.time(start, "%Y-%m-%d %H:%M:%S");
         let end = incident.end_ms.unwrap_or(self.diagnosis.now_ms);
-        let mut html = format!(
-            "<article class=\"{class}\"><p><time>{time}</time> <button data-at=\"{start}\" \
-             data-until=\"{end}\">show</button></p><p><b>{}</b></p>",
-            with_code(&sentence(&problem.text))
-        );
-        let evidence = problem
-            .evidence
-            .iter()
-            .map(|text| ("faint", sentence(text)));
-        let effects = incident
-            .effects
-            .iter()
-            .map(|effect| ("effect", sentence(&effect.text)));
-        for (class, text) in evidence.chain(effects).chain(
-            (!problem.advice.text.is_empty()).then(|| ("remedy", problem.advice.text.clone())),
-        ) {
-            let _ = write!(html, "<p class=\"{class}\">{}</p>", with_code(&text));
+        html! {
+            article class=(class) {
+                p {
+                    time { (self.time(incident.start_ms, "%Y-%m-%d %H:%M:%S")) } " "
+                    button data-at=(incident.start_ms) data-until=(end) { "show" }
+                }
+                p { b { (with_code(&sentence(&problem.text))) } }
+                @for text in &problem.evidence { p.faint { (with_code(&sentence(text))) } }
+                @for it in &incident.effects { p.effect { (with_code(&sentence(&it.text))) } }
+                @if !problem.advice.text.is_empty() {
+                    p.remedy { (with_code(&problem.advice.text)) }
+                }
+            }
         }
-        html + "</article>\n"
     }
 
-    fn events(&self) -> String {
-        let mut html = String::new();
+    fn events(&self) -> Markup {
         let names = &self.diagnosis.names;
-        for (event, nodes) in merged(&self.diagnosis.events) {
-            let time = self.time(event.time_ms.cast_signed(), "%m-%d %H:%M:%S%.3f");
-            let node = escaped(&names.list(&nodes));
-            let text = with_code(&names.add_to(&event.text));
-            let class = if event.is_warning {
-                " class=\"warning\""
-            } else {
-                ""
-            };
-            let _ = writeln!(
-                html,
-                "<tr{class}><td>{time}</td><td>{node}</td><td>{text}</td></tr>"
-            );
+        html! {
+            table {
+                @for (event, nodes) in merged(&self.diagnosis.events) {
+                    tr class=[event.is_warning.then_some("warning")] {
+                        td { (self.time(event.time_ms.cast_signed(), "%m-%d %H:%M:%S%.3f")) }
+                        td { (printable(&names.list(&nodes))) }
+                        td { (with_code(&names.add_to(&event.text))) }
+                    }
+                }
+            }
         }
-        html
     }
 
     /// The chart spans the events, with a margin on both sides. The script positions the bars and
     /// labels the ticks.
-    fn chart(&self) -> String {
+    fn chart(&self) -> Markup {
         let Diagnosis {
             events,
             incidents,
@@ -204,44 +193,44 @@ impl Page<'_> {
         let lanes = lanes::lanes(self.facts, self.diagnosis, begin);
         let height = lanes.len() * LANE + 28;
         let offset = i64::from(self.offset.seconds()) * 1_000;
-        let mut svg = format!(
-            "<svg id=\"picture\" height=\"{height}\" data-begin=\"{begin}\" data-end=\"{end}\" \
-             data-offset=\"{offset}\">\n"
-        );
-        let y = height - 8;
-        svg += &format!("<line y2=\"100%\"/><text dx=\"6\" y=\"{y}\" data-tick=\"\"/>\n")
-            .repeat(TICKS);
-        let percent = |time: i64| {
-            time.saturating_sub(begin) as f64 * 100.0 / end.saturating_sub(begin) as f64
-        };
-        for (lane, (node, bars)) in lanes.iter().enumerate() {
-            for &Bar { state, from, to } in bars {
-                let Some((_, class, words)) = State::ALL.iter().find(|(other, ..)| *other == state)
-                else {
-                    continue;
-                };
-                let (y, height) = if state == State::NewRing {
-                    (54, 7)
-                } else {
-                    (26, 26)
-                };
-                let x = percent(from);
-                let width = percent(to) - percent(from);
-                let y = lane * LANE + y;
-                let [start, stop] = [from, to].map(|time| self.time(time, "%H:%M:%S%.3f"));
-                let _ = writeln!(
-                    svg,
-                    "<rect class=\"{class}\" x=\"{x:.3}%\" width=\"{:.3}%\" y=\"{y}\" \
-                     height=\"{height}\" data-from=\"{from}\" data-to=\"{to}\"><title>{words}: \
-                     {start} to {stop}</title></rect>",
-                    width.max(0.1)
-                );
+        html! {
+            svg #picture height=(height) data-begin=(begin) data-end=(end) data-offset=(offset) {
+                @for _ in 0..TICKS {
+                    line y2="100%" {}
+                    text dx="6" y=(height - 8) data-tick="" {}
+                }
+                @for (lane, (node, bars)) in lanes.iter().enumerate() {
+                    @for bar in bars { (self.bar(bar, lane * LANE, begin..end)) }
+                    text.name x="6" y=(lane * LANE + 20) { (names.label(*node)) }
+                }
             }
-            let y = lane * LANE + 20;
-            let name = escaped(&names.label(*node));
-            let _ = writeln!(svg, "<text class=\"name\" x=\"6\" y=\"{y}\">{name}</text>");
         }
-        svg + "</svg>"
+    }
+
+    /// A bar in the row that begins `top` pixels down, in a chart that spans `shown`.
+    fn bar(&self, bar: &Bar, top: usize, shown: Range<i64>) -> Markup {
+        let percent = |time: i64| {
+            time.saturating_sub(shown.start) as f64 * 100.0
+                / shown.end.saturating_sub(shown.start) as f64
+        };
+        let (_, class, words) = State::ALL
+            .iter()
+            .find(|(state, ..)| *state == bar.state)
+            .expect("all states are listed");
+        let (y, height) = if bar.state == State::NewRing {
+            (54, 7)
+        } else {
+            (26, 26)
+        };
+        let x = percent(bar.from);
+        let width = (percent(bar.to) - x).max(0.1);
+        let [start, stop] = [bar.from, bar.to].map(|time| self.time(time, "%H:%M:%S%.3f"));
+        html! {
+            rect class=(class) x=(format!("{x:.3}%")) width=(format!("{width:.3}%"))
+                y=(top + y) height=(height) data-from=(bar.from) data-to=(bar.to) {
+                title { (words) ": " (start) " to " (stop) }
+            }
+        }
     }
 
     fn time(&self, unix_ms: i64, format: &str) -> String {
@@ -249,26 +238,29 @@ impl Page<'_> {
     }
 }
 
-/// Escapes text from other nodes for HTML.
-fn escaped(text: &str) -> String {
-    printable(text)
-        .replace('&', "&amp;")
-        .replace('<', "&lt;")
-        .replace('>', "&gt;")
-        .replace('"', "&quot;")
-}
-
-/// The same, with commands between backticks as code.
-fn with_code(text: &str) -> String {
-    let mut html = String::new();
-    for (index, part) in escaped(text).split('`').enumerate() {
-        if index % 2 == 0 {
-            html += part;
-        } else {
-            html += &format!("<code>{part}</code>");
+fn caption() -> Markup {
+    html! {
+        figcaption {
+            p.legend {
+                @for (_, class, words) in State::ALL { span class=(class) { i {} (words) } }
+            }
+            p {
+                span.faint { "Scroll to zoom, drag to pan." } " "
+                button data-zoom="0.5" { "+" } " "
+                button data-zoom="2" { "−" } " "
+                button #all { "all" }
+            }
         }
     }
-    html
+}
+
+/// Text from other nodes, with commands between backticks as code.
+fn with_code(text: &str) -> Markup {
+    html! {
+        @for (index, part) in printable(text).split('`').enumerate() {
+            @if index % 2 == 0 { (part) } @else { code { (part) } }
+        }
+    }
 }
 
 #[cfg(test)]
@@ -277,7 +269,8 @@ mod tests {
 
     #[test]
     fn texts_of_other_machines_cannot_add_elements() {
-        assert_eq!(escaped("<b a=\"1\">&\n"), "&lt;b a=&quot;1&quot;&gt;&amp; ");
-        assert_eq!(with_code("see `ss <`"), "see <code>ss &lt;</code>");
+        let html = |text| with_code(text).into_string();
+        assert_eq!(html("<b a=\"1\">&\n"), "&lt;b a=&quot;1&quot;&gt;&amp; ");
+        assert_eq!(html("see `ss <`"), "see <code>ss &lt;</code>");
     }
 }

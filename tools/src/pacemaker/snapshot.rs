@@ -4,6 +4,7 @@
 use std::{fs, time::Duration};
 
 use jiff::Timestamp;
+use quick_xml::events::BytesStart;
 use serde::{Deserialize, Serialize};
 
 use super::cib::{Attributes, Cib, is_true};
@@ -104,10 +105,7 @@ impl Snapshot {
             }
             if !missing.is_empty() {
                 missing.insert("id".to_owned(), ticket.name.clone());
-                let xml = format!(
-                    "<status><tickets><ticket_state{}/></tickets></status>",
-                    to_xml(&missing)
-                );
+                let xml = ticket_xml(&missing);
                 run(&[
                     "cibadmin",
                     "--modify",
@@ -154,16 +152,13 @@ fn holder(ticket: &str, state: &Attributes) -> Option<String> {
     rest.split([',', ' ']).next().map(str::to_owned)
 }
 
-fn to_xml(attributes: &Attributes) -> String {
-    let mut xml = String::new();
-    for (name, value) in attributes {
-        let value = value
-            .replace('&', "&amp;")
-            .replace('<', "&lt;")
-            .replace('"', "&quot;");
-        xml += &format!(r#" {name}="{value}""#);
-    }
-    xml
+/// The part of the CIB's status that sets these attributes of a ticket.
+fn ticket_xml(attributes: &Attributes) -> String {
+    let pairs = attributes
+        .iter()
+        .map(|(name, value)| (name.as_str(), value.as_str()));
+    let element = BytesStart::new("ticket_state").with_attributes(pairs);
+    format!("<status><tickets><{}/></tickets></status>", &*element)
 }
 
 fn boot_id() -> String {
@@ -173,6 +168,16 @@ fn boot_id() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_attributes_of_a_ticket_reach_the_cib_unchanged() {
+        let value = "<a b=\"c\">&amp;'\n\t\r ü";
+        let xml = ticket_xml(&[("note".to_owned(), value.to_owned())].into());
+        let document = roxmltree::Document::parse(&xml).unwrap();
+        let ticket = document.descendants().next_back().unwrap();
+        assert_eq!(ticket.tag_name().name(), "ticket_state");
+        assert_eq!(ticket.attribute("note"), Some(value));
+    }
 
     #[test]
     fn a_ticket_of_booth_is_not_held_if_booth_has_not_answered() {
