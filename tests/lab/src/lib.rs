@@ -20,6 +20,7 @@ mod measurements;
 mod network;
 pub mod production;
 pub mod proxmox;
+pub mod rounds;
 pub mod runner;
 pub mod sandbox;
 mod stack;

@@ -13,6 +13,7 @@
 mod disk;
 pub mod search;
 mod setup;
+pub mod site;
 
 use std::{
     collections::BTreeSet,

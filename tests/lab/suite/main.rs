@@ -13,7 +13,6 @@ mod lock_examples;
 mod production;
 mod proxmox;
 mod remedies;
-mod rounds;
 mod system;
 
 fn main() -> ExitCode {

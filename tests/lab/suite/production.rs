@@ -20,7 +20,6 @@ mod history;
 mod interrupted;
 mod maintenance;
 mod search;
-pub(crate) mod site;
 mod soak;
 mod takeover;
 

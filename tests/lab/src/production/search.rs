@@ -9,6 +9,7 @@ mod excuse;
 mod journal;
 mod outcome;
 mod play;
+pub mod series;
 
 use std::{
     fmt,

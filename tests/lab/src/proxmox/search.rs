@@ -6,6 +6,7 @@
 
 mod excuse;
 mod groups;
+pub mod series;
 mod verdict;
 
 use std::{

@@ -10,7 +10,7 @@ mod subject;
 
 use std::{cell::RefCell, collections::BTreeSet, thread};
 
-use lab::{Flavour, compile, sandbox, system_tests};
+use lab::{Flavour, compile, rounds::setting, sandbox, system_tests};
 use proptest::{
     strategy::{Strategy as _, ValueTree as _},
     test_runner::{Config, RngSeed, TestCaseError, TestError, TestRunner},
@@ -21,7 +21,6 @@ use self::{
     sequence::Call,
     subject::Subject,
 };
-use crate::rounds::setting;
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::{DebianCorosync, Libcfg, Libcpg, Libquorum};

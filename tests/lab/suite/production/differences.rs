@@ -5,12 +5,15 @@
 
 use std::{fmt::Debug, time::Duration};
 
-use lab::{Flavour, NodeNumber, containers::Containers, eventually, sandbox::Test};
-
-use super::{
-    rounds,
-    site::{self, CONF},
+use lab::{
+    Flavour, NodeNumber,
+    containers::Containers,
+    eventually,
+    production::site::{self, CONF},
+    sandbox::Test,
 };
+
+use super::rounds;
 
 mod fencing;
 mod files;

@@ -7,13 +7,13 @@ use lab::{
         Fencing::{DisklessSbd, Power, SbdWithDisk},
         Setup, Testbed,
         Topology::{Qdevice, ThreeNodes, TwoNode},
-        Tuning, Violation,
+        Tuning, Violation, site,
     },
     sandbox::Test,
     system_tests,
 };
 
-use super::{MACHINES, on_testbed, rounds, site};
+use super::{MACHINES, on_testbed, rounds};
 use crate::remedies::follow;
 
 pub(super) fn tests() -> Vec<Test> {

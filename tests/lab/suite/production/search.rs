@@ -5,7 +5,6 @@
 //! often. It can also be `sweep` or `everyday`. Debian's corosync is only measured.
 
 mod everyday;
-mod series;
 mod sweep;
 
 use std::{
@@ -18,15 +17,17 @@ use lab::{
     Flavour,
     production::{
         Fencing, Setup, Topology, Tuning,
-        search::{Breach, ClusterKind, Excuse, FaultCost, FencingSearch, Overlap, PlacedRound},
+        search::{
+            Breach, ClusterKind, Excuse, FaultCost, FencingSearch, Overlap, PlacedRound,
+            series::{PlayedRound, RoundSeries, assert_kept, log, parse, play},
+        },
     },
+    rounds::{DISKS, setting},
     sandbox::{Outcome, Test},
     system_tests,
 };
 
-use self::series::{PlayedRound, RoundSeries, assert_kept, log, parse, play};
 use super::MACHINES;
-use crate::rounds::{DISKS, setting};
 
 pub(super) fn tests() -> Vec<Test> {
     match env::var("FENCED").as_deref() {

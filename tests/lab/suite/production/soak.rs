@@ -18,13 +18,13 @@ use lab::{
         Setup, Violation,
         search::{ClusterKind, FaultCost, FencingSearch, PlacedRound},
     },
+    rounds::{self, DISKS, setting, time_of_day},
     sandbox::{Need, Test},
     system_tests,
 };
 
 use self::{clients::Clients, usage::LeakCheck};
 use super::MACHINES;
-use crate::rounds::{self, DISKS, setting, time_of_day};
 
 pub(super) fn tests() -> Vec<Test> {
     if setting("SOAK_MINUTES").is_none() {

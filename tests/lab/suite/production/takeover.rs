@@ -10,12 +10,12 @@ use lab::{
     Flavour, NodeNumber,
     faults::FaultKind,
     production::{Fencing, Setup, Testbed, Topology, Tuning, Violation},
+    rounds::{log, setting, time_of_day},
     sandbox::Test,
     system_tests,
 };
 
 use super::{MACHINES, on_testbed};
-use crate::rounds::{log, setting, time_of_day};
 
 pub(super) fn tests() -> Vec<Test> {
     if setting("TAKEOVER_ROUNDS").is_none() {

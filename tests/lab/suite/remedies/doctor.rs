@@ -4,15 +4,13 @@ use corosync_client::admin::Remedy;
 use lab::{
     Flavour, Network, NodeNumber,
     containers::Containers,
+    production::site::{self, CONF},
     sandbox::{Need::Machines, Test},
     system_tests,
 };
 
 use super::{follow, site::Site};
-use crate::production::{
-    MACHINES,
-    site::{self, CONF},
-};
+use crate::production::MACHINES;
 
 pub(crate) fn tests() -> Vec<Test> {
     system_tests![

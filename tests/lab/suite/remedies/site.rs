@@ -3,9 +3,12 @@
 use std::ops::Deref;
 
 use corosync_client::admin::Remedy;
-use lab::{Flavour, HANG, NodeNumber, containers::Containers, eventually};
-
-use crate::production::site::{self, CONF};
+use lab::{
+    Flavour, HANG, NodeNumber,
+    containers::Containers,
+    eventually,
+    production::site::{self, CONF},
+};
 
 pub(super) struct Site {
     pub(super) machines: Containers,

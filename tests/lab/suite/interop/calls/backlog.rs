@@ -9,13 +9,12 @@ mod sizes;
 use std::{collections::BTreeMap, fs, panic, path::PathBuf};
 
 use lab::{
-    Cluster, EvsLibrary, Flavour, HANG, NodeNumber, Program, Spec, compile, eventually, sandbox,
-    system_tests,
+    Cluster, EvsLibrary, Flavour, HANG, NodeNumber, Program, Spec, compile, eventually,
+    rounds::setting, sandbox, system_tests,
 };
 use rustix::process::Signal;
 
 use self::sizes::Sizes;
-use crate::rounds::setting;
 
 pub(super) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::{DebianCorosync, Libcpg};

@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use lab::{
     Flavour, median,
-    production::search::{Breach, PlacedRound},
+    production::search::{
+        Breach, PlacedRound,
+        series::{PlayedRound, RoundSeries, log, parse, play},
+    },
+    rounds::{DISKS, setting},
     sandbox::Test,
     system_tests,
 };
 
-use super::series::{PlayedRound, RoundSeries, log, parse, play};
-use crate::{
-    production::MACHINES,
-    rounds::{DISKS, setting},
-};
+use crate::production::MACHINES;
 
 pub(super) fn tests() -> Vec<Test> {
     system_tests![

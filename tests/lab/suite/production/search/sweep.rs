@@ -9,17 +9,17 @@ use lab::{
     faults::{FaultKind, Round},
     production::{
         Fencing, Setup,
-        search::{FaultCost, PlacedRound},
+        search::{
+            FaultCost, PlacedRound,
+            series::{RoundSeries, assert_kept, parse},
+        },
     },
+    rounds::{self, DISKS},
     sandbox::Test,
     system_tests,
 };
 
-use super::series::{RoundSeries, assert_kept, parse};
-use crate::{
-    production::MACHINES,
-    rounds::{self, DISKS},
-};
+use crate::production::MACHINES;
 
 pub(super) fn of_this_daemon() -> Vec<Test> {
     system_tests![

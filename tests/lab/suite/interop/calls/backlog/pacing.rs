@@ -1,13 +1,12 @@
 //! A member that sends more than the limit for unread events, and reads slowly all the time. It
 //! finishes only if the daemon slows it down, whatever the sizes of its messages are.
 
-use lab::{Flavour, sandbox, system_tests};
+use lab::{Flavour, rounds::setting, sandbox, system_tests};
 
 use super::{
     Bed, MB, Member, SMALL_LIMIT, plain,
     sizes::{Series, Sizes},
 };
-use crate::rounds::setting;
 
 pub(super) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::{DebianCorosync, Libcpg};

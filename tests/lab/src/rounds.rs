@@ -1,4 +1,4 @@
-//! The settings and the log of the stages that play [rounds of faults](lab::faults).
+//! The settings and the log of the stages that play [rounds of faults](crate::faults).
 
 use std::{
     env,
@@ -7,13 +7,13 @@ use std::{
     process::Command,
 };
 
-use lab::sandbox::{self, Need};
+use crate::sandbox::{self, Need};
 
 /// For a disk that can hang.
-pub(crate) const DISKS: Need = Need::Packages(&["e2fsprogs"]);
+pub const DISKS: Need = Need::Packages(&["e2fsprogs"]);
 
 /// The command that repeats a round.
-pub(crate) fn command_for(stage: &str, case: &str) -> String {
+pub fn command_for(stage: &str, case: &str) -> String {
     let mut words = vec![format!("tests/run {stage} --only '{case}'")];
     for (variable, option) in [
         ("PROXMOX_DIR", "--proxmox"),
@@ -28,7 +28,7 @@ pub(crate) fn command_for(stage: &str, case: &str) -> String {
 }
 
 /// Also appends to a file, because a test's output appears only at its end.
-pub(crate) fn log(stage: &str, line: &str) {
+pub fn log(stage: &str, line: &str) {
     println!("{line}");
     let directory = sandbox::target_dir().join("system-logs");
     fs::create_dir_all(&directory).expect("create a directory");
@@ -41,12 +41,13 @@ pub(crate) fn log(stage: &str, line: &str) {
         .expect("write a file");
 }
 
-pub(crate) fn setting(name: &str) -> Option<u64> {
+/// The number in an environment variable, if that is set.
+pub fn setting(name: &str) -> Option<u64> {
     Some(env::var(name).ok()?.parse().expect("a number"))
 }
 
 /// As in the journals, which also have all earlier rounds.
-pub(crate) fn time_of_day() -> String {
+pub fn time_of_day() -> String {
     let time = sandbox::run(Command::new("date").arg("+%T.%3N"));
     time.trim().to_owned()
 }

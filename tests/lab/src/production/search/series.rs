@@ -3,32 +3,42 @@
 use std::{env, str::FromStr, time::Instant};
 
 use histories::SearchTally;
-use lab::{
+
+use super::{Breach, ClusterKind, Excuse, FencingSearch, PlacedRound, RoundOutcome};
+use crate::{
     Flavour,
-    production::search::{Breach, ClusterKind, Excuse, FencingSearch, PlacedRound, RoundOutcome},
+    rounds::{self, command_for, time_of_day},
 };
 
-use crate::rounds::{self, command_for, time_of_day};
-
 /// Plays and reports rounds.
-pub(super) struct RoundSeries {
-    pub(super) kind: ClusterKind,
+#[derive(Debug)]
+pub struct RoundSeries {
+    /// Where they are played.
+    pub kind: ClusterKind,
     /// `None` until a round needs it, and again after it has not recovered.
     cluster: Option<FencingSearch>,
-    pub(super) played: Vec<PlayedRound>,
+    /// The rounds so far.
+    pub played: Vec<PlayedRound>,
     /// `Some` if the rounds are random ones.
     tally: Option<SearchTally<Excuse>>,
 }
 
-pub(super) struct PlayedRound {
-    pub(super) round: PlacedRound,
-    pub(super) outcome: RoundOutcome,
-    pub(super) breaches: Vec<Breach>,
-    pub(super) excuses: Vec<Excuse>,
+/// A round, and how it is judged.
+#[derive(Debug)]
+pub struct PlayedRound {
+    /// What was done.
+    pub round: PlacedRound,
+    /// What has happened.
+    pub outcome: RoundOutcome,
+    /// The promises that it has broken.
+    pub breaches: Vec<Breach>,
+    /// The limits of the guarantees that it has met.
+    pub excuses: Vec<Excuse>,
 }
 
 impl RoundSeries {
-    pub(super) fn new(kind: ClusterKind) -> Self {
+    /// No cluster runs until a round needs it.
+    pub fn new(kind: ClusterKind) -> Self {
         Self {
             kind,
             cluster: None,
@@ -37,12 +47,14 @@ impl RoundSeries {
         }
     }
 
-    pub(super) fn cluster(&mut self) -> &mut FencingSearch {
+    /// The running cluster, or a new one.
+    pub fn cluster(&mut self) -> &mut FencingSearch {
         self.cluster
             .get_or_insert_with(|| FencingSearch::start(self.kind.setup()))
     }
 
-    pub(super) fn run(&mut self, round: PlacedRound) -> RoundOutcome {
+    /// Plays a round, and logs its verdict.
+    pub fn run(&mut self, round: PlacedRound) -> RoundOutcome {
         let kind = self.kind;
         let cluster = self.cluster();
         let time = time_of_day();
@@ -79,7 +91,7 @@ impl RoundSeries {
     }
 
     /// Plays the random rounds that `FROM` and `SEEDS` select, and stops the cluster.
-    pub(super) fn search(&mut self) {
+    pub fn search(&mut self) {
         let mut tally = SearchTally::from_env(3);
         for seed in tally.seeds() {
             let round = self.cluster().draw(seed);
@@ -97,7 +109,7 @@ impl RoundSeries {
     }
 
     /// Stops the cluster. Its journals are kept if it has lost a node, to explain a comparison.
-    pub(super) fn finish(&mut self) {
+    pub fn finish(&mut self) {
         if self.played.is_empty() {
             return;
         }
@@ -126,12 +138,14 @@ impl RoundSeries {
         ));
     }
 
-    pub(super) fn count(&self, condition: impl Fn(&PlayedRound) -> bool) -> usize {
+    /// The number of played rounds that meet a condition.
+    pub fn count(&self, condition: impl Fn(&PlayedRound) -> bool) -> usize {
         self.played.iter().filter(|it| condition(it)).count()
     }
 }
 
-pub(super) fn play(cluster: &str, rounds: &[&str]) -> RoundSeries {
+/// Plays rounds in a cluster, both in their text form.
+pub fn play(cluster: &str, rounds: &[&str]) -> RoundSeries {
     let mut series = RoundSeries::new(parse(cluster));
     for round in rounds {
         series.run(parse(round));
@@ -140,7 +154,8 @@ pub(super) fn play(cluster: &str, rounds: &[&str]) -> RoundSeries {
     series
 }
 
-pub(super) fn assert_kept(all: &[RoundSeries]) {
+/// Panics if this daemon has broken a promise, or a search of it has not passed.
+pub fn assert_kept(all: &[RoundSeries]) {
     let mut failures = Vec::new();
     for series in all.iter().filter(|it| it.kind.flavour == Flavour::Ours) {
         for played in series.played.iter().filter(|it| !it.breaches.is_empty()) {
@@ -160,11 +175,13 @@ fn repeat_command(case: &str) -> String {
     command_for(if is_debian13 { "debian13" } else { STAGE }, case)
 }
 
-pub(super) fn log(line: &str) {
+/// Adds a line to the stage's log.
+pub fn log(line: &str) {
     rounds::log(STAGE, line);
 }
 
-pub(super) fn parse<T: FromStr<Err = String>>(text: &str) -> T {
+/// Reads the text form of a cluster or round, or panics.
+pub fn parse<T: FromStr<Err = String>>(text: &str) -> T {
     text.parse().unwrap_or_else(|error| panic!("{error}"))
 }
 

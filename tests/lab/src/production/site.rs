@@ -2,12 +2,13 @@
 
 use std::fmt::Write as _;
 
-use lab::{Flavour, Network, NodeNumber, containers::Containers, production::PACKAGES};
+use crate::{Flavour, Network, NodeNumber, containers::Containers, production::PACKAGES};
 
-pub(crate) const CONF: &str = "/etc/corosync/corosync.conf";
+/// The machines' configuration file.
+pub const CONF: &str = "/etc/corosync/corosync.conf";
 
 /// Boots machines that have one key, and a file that lists them all. No daemon runs.
-pub(crate) fn boot(flavour: Flavour, count: NodeNumber) -> Containers {
+pub fn boot(flavour: Flavour, count: NodeNumber) -> Containers {
     let mut machines = Containers::create_cluster(count, 0, "", PACKAGES);
     let all = machines.numbers();
     for &node in &all {
@@ -28,14 +29,14 @@ pub(crate) fn boot(flavour: Flavour, count: NodeNumber) -> Containers {
 }
 
 /// Boots machines, and starts them as one cluster.
-pub(crate) fn running(flavour: Flavour, count: NodeNumber) -> Containers {
+pub fn running(flavour: Flavour, count: NodeNumber) -> Containers {
     let machines = boot(flavour, count);
     start(&machines, &machines.numbers());
     machines
 }
 
 /// Gives these nodes a file that lists only them, with a further line in the section `quorum`.
-pub(crate) fn configure(machines: &Containers, nodes: &[NodeNumber], quorum: &str) {
+pub fn configure(machines: &Containers, nodes: &[NodeNumber], quorum: &str) {
     let mut list = String::new();
     for &node in nodes {
         let address = Network::address(node);
@@ -55,13 +56,13 @@ pub(crate) fn configure(machines: &Containers, nodes: &[NodeNumber], quorum: &st
 }
 
 /// Starts the daemons, and waits for their quorum.
-pub(crate) fn start(machines: &Containers, nodes: &[NodeNumber]) {
+pub fn start(machines: &Containers, nodes: &[NodeNumber]) {
     machines.run_on(nodes, "systemctl start corosync");
     machines.wait_ring(nodes);
 }
 
 /// Restarts the daemon of node 1 with further settings for its unit.
-pub(crate) fn restart_with(machines: &Containers, settings: &str) {
+pub fn restart_with(machines: &Containers, settings: &str) {
     machines.run(
         1,
         &format!(
