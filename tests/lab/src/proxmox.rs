@@ -14,6 +14,7 @@
 
 pub mod search;
 mod setup;
+pub mod trials;
 mod writes;
 
 use std::{

@@ -10,6 +10,7 @@ mod journal;
 mod outcome;
 mod play;
 pub mod series;
+pub mod sweep;
 
 use std::{
     fmt,

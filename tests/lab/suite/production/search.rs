@@ -2,9 +2,8 @@
 //!
 //! Without `FULL`, this is a short sample of the fixed rounds. `FROM` and `SEEDS` select the random
 //! rounds of each cluster. `FENCED` has a cluster and rounds to repeat, and `FENCED_ROUNDS` says how
-//! often. It can also be `sweep` or `everyday`. Debian's corosync is only measured.
+//! often. It can also be `sweep`. Debian's corosync is only measured.
 
-mod everyday;
 mod sweep;
 
 use std::{
@@ -31,11 +30,10 @@ use super::MACHINES;
 
 pub(super) fn tests() -> Vec<Test> {
     match env::var("FENCED").as_deref() {
-        Ok("sweep") => [sweep::of_this_daemon(), sweep::of_corosync()].concat(),
-        Ok("everyday") => everyday::tests(),
+        Ok("sweep") => sweep::tests(),
         Ok(_) => system_tests![[MACHINES, DISKS] the_given_rounds_break_no_promise],
         Err(_) if env::var_os("FULL").is_none() => sample(),
-        Err(_) => [sweep::of_this_daemon(), searches(), aimed(), sample()].concat(),
+        Err(_) => [sweep::tests(), searches(), aimed(), sample()].concat(),
     }
 }
 

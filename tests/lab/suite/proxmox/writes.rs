@@ -35,7 +35,6 @@ pub(super) fn tests() -> Vec<Test> {
         [MACHINES, DISKS] a_merge_before_the_vote_of_a_qdevice_loses_no_write,
         [MACHINES, DISKS] random_faults_with_an_arbiter_lose_no_write,
         [MACHINES, DISKS] random_faults_with_four_nodes_and_an_arbiter_lose_no_write,
-        [MACHINES, DISKS] random_faults_are_measured_on_corosync,
         [MACHINES, DISKS] an_outdated_pmxcfs_never_writes_alone,
         [MACHINES, DISKS] a_writer_that_is_cut_off_loses_no_write,
         [MACHINES] a_minority_of_five_nodes_undoes_no_lock,
@@ -69,10 +68,6 @@ fn random_faults_with_an_arbiter_lose_no_write() {
 
 fn random_faults_with_four_nodes_and_an_arbiter_lose_no_write() {
     search(Flavour::Ours, ClusterShape::ArbiterFour);
-}
-
-fn random_faults_are_measured_on_corosync() {
-    search(Flavour::Debian, ClusterShape::Three);
 }
 
 /// One node misses writes. When it returns, it has quorum with the vote of a node whose pmxcfs is

@@ -2,15 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use lab::{
-    Flavour, Network,
-    differential::{self, Case, Configuration, Disruption, Fault},
-    sandbox::{
-        Need::{DebianCorosync, Libcpg, Libquorum},
-        Test,
-    },
-    system_tests,
-};
+use lab::{Flavour, Network, sandbox::Test, system_tests};
 
 use super::{IS_QUORATE, happens, has_members, on_both, site};
 use crate::production::MACHINES;
@@ -20,9 +12,7 @@ pub(super) fn tests() -> Vec<Test> {
         [MACHINES] the_tie_breaker_fails_and_later_another_node,
         [MACHINES] the_last_of_three_nodes_gets_a_file_of_its_own,
         [MACHINES] a_pair_with_two_node_loses_its_arbiter_and_its_link,
-        [MACHINES] a_node_loses_power_while_all_links_are_poor,
         [MACHINES] two_of_three_nodes_boot_after_a_power_cut,
-        [Libcpg, Libquorum, DebianCorosync] an_outage_ends_between_the_lease_and_the_eviction,
     ]
 }
 
@@ -130,46 +120,4 @@ fn a_pair_with_two_node_loses_its_arbiter_and_its_link() {
         }))
     });
     assert_eq!(quorate, [vec![1, 2], vec![]]);
-}
-
-/// The loss ends with the failure, so that it cannot delay the new ring itself. It is random, so
-/// the times are only printed.
-fn a_node_loses_power_while_all_links_are_poor() {
-    for percent in [30, 40, 50] {
-        on_both(|flavour| {
-            let mut machines = site::running(flavour, 3);
-            machines.network().lose(percent);
-            let has_lost_quorum = (0..2).any(|_| {
-                happens(
-                    &machines,
-                    1,
-                    "timeout 5 corosync-quorumtool -si | grep 'Quorate: *No'",
-                )
-            });
-            machines.cut_power(3);
-            let began = Instant::now();
-            machines.network().heal();
-            machines.network().cut(&[3], &[1, 2]);
-            machines.wait_ring(&[1, 2]);
-            format!(
-                "{percent} %: quorum lost before: {has_lost_quorum}; new view after {:.1?}",
-                began.elapsed()
-            )
-        });
-    }
-}
-
-/// That window is so short that a busy machine can miss it, so the results are only printed.
-fn an_outage_ends_between_the_lease_and_the_eviction() {
-    let cases = [6800, 6900, 7000, 7100].map(|ms| {
-        let fault = Fault::Transient {
-            disruption: Disruption::Outage,
-            lasts: Duration::from_millis(ms),
-            times: 1,
-        };
-        Case::new(Configuration::DEFAULT, fault)
-    });
-    for comparison in differential::run(&cases, 1, Duration::ZERO, |_, _| true) {
-        println!("{comparison}");
-    }
 }

@@ -16,9 +16,9 @@ use lab::{
     system_tests,
 };
 
-use crate::production::MACHINES;
+use crate::MACHINES;
 
-pub(super) fn tests() -> Vec<Test> {
+pub(crate) fn measurements() -> Vec<Test> {
     system_tests![
         [MACHINES, DISKS] a_pair,
         [MACHINES, DISKS] a_pair_on_corosync,
