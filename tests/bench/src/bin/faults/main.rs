@@ -4,6 +4,7 @@
 //! It uses the lab's runner, which gives each measurement a sandbox and runs several at a time.
 
 mod everyday;
+mod lengths;
 mod outages;
 mod proxmox;
 mod short_faults;
@@ -19,6 +20,7 @@ use lab::{
 fn main() -> ExitCode {
     let measurements = [
         everyday::measurements(),
+        lengths::measurements(),
         short_faults::measurements(),
         outages::measurements(),
         proxmox::measurements(),
