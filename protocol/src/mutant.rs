@@ -273,6 +273,8 @@ mutants! {
     SuccessUnconfirmed,
     /// A removed node leaves for good before it has lost its vote.
     RetiresWithVote,
+    /// A node leaves for good because of a file that is no later than its own.
+    RetiresForAnyFile,
     /// The reload that applies a postponed node list is not repeated.
     PostponedListGivenUp,
     /// A ring without quorum postpones a node list, too.

@@ -226,9 +226,11 @@ impl MemberReports {
     /// `Some` if all members have installed this, except those that it removes. They are returned.
     pub(super) fn installed_except(&self, goal: Goal) -> Option<Vec<NodeId>> {
         let reached = |node: &NodeId| self.delivered.get(node).filter(|it| goal.is_reached(it));
-        // The new node list, from any member that has it. Removed members never install the file.
-        let listed = &self.members.iter().find_map(reached)?.file.nodes;
-        let is_removed = |node| matches!(goal, Goal::File(_)) && !listed.contains(node);
+        // Removed members never install the file. A later command may have added one again.
+        let installed = Vec::from_iter(self.members.iter().filter_map(reached));
+        let is_listed = |node| installed.iter().any(|it| it.file.nodes.contains(node));
+        let has_list = matches!(goal, Goal::File(_)) && !installed.is_empty();
+        let is_removed = |node| has_list && !is_listed(node);
         let mut lacking = self.members.clone();
         lacking.retain(|node| reached(node).is_none());
         lacking.iter().all(is_removed).then_some(lacking)
@@ -244,7 +246,7 @@ impl MemberReports {
     }
 
     /// Whether this node's removal can no longer be undone by a partition: it has no vote, and all
-    /// others have installed a distributed file that lacks it.
+    /// others have installed a distributed file that lacks it, and that outranks its own.
     pub(super) fn is_removed(&self, votes: &VoteFacts<'_>) -> bool {
         let mut has_vote = self.is_needed(self.me, votes);
         if mutant!(RetiresWithVote) {
@@ -253,18 +255,15 @@ impl MemberReports {
         if has_vote || !votes.is_quorate() {
             return false;
         }
-        // Nodes that were off during a force can return with a file that has removed this node.
-        // Config sync replaces that with this node's.
+        // A member can bring a removal that is outdated: by a force, by a later command that has
+        // added this node again, or by an edit. Config sync replaces no file without a version.
         let own = &self.own.file;
-        let is_outranked = |file: &InstalledFile| {
-            let agreements = own.agreement.zip(file.agreement);
-            agreements.is_some_and(|(ours, theirs)| {
-                ours.forced > theirs.forced && file.yields_to(own.version, ours)
-            })
+        let is_later = |file: &InstalledFile, agreement| {
+            own.version == 0 || own.yields_to(file.version, agreement) || mutant!(RetiresForAnyFile)
         };
         self.files()
-            .filter(|file| !is_outranked(file))
-            .filter_map(|file| self.installed_except(Goal::File(file.distribution()?)))
+            .filter_map(|file| file.distribution().filter(|it| is_later(file, *it)))
+            .filter_map(|agreement| self.installed_except(Goal::File(agreement)))
             .any(|removed| removed.contains(&self.me))
     }
 

@@ -239,6 +239,9 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::RetiresWithVote | M::UnlistedVotersDropped => {
             scenario!(a_removal_that_loses_power_before_its_votes_are_stored_settles)
         }
+        M::RetiresForAnyFile => {
+            scenario!(a_node_whose_removal_an_edit_has_replaced_does_not_retire)
+        }
         M::PostponedListGivenUp => scenario!(a_list_that_waits_applies_although_a_disk_was_full),
         M::PostponedWithoutQuorum => {
             scenario!(an_outdated_node_that_meets_a_removed_one_finds_the_cluster)

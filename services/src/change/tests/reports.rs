@@ -1,8 +1,11 @@
 //! What a proposal needs, when its outcome is certain, and which files count as agreed.
 
+use std::collections::BTreeSet;
+
 use protocol::crypto::{ClusterKey, Protection};
 
 use super::*;
+use crate::change::message::MemberState;
 
 const NOTHING: [&str; 0] = [];
 
@@ -516,4 +519,42 @@ fn a_removed_node_stays_while_its_clients_want_to_be_asked() {
     cluster.tracked = Some(3);
     cluster.install(&[1, 2], &file("new", 1, 2, Some(FIRST)), &[1, 2, 3]);
     assert_eq!(cluster.take(3), NOTHING);
+}
+
+/// Node 3 has no vote, and its file is from before its removal, which node 1 has installed.
+#[test]
+fn a_node_retires_only_if_no_later_command_lists_it_again() {
+    let second = Agreement { round: 2, ..FIRST };
+    let own = file("old", 1, 3, None);
+    let removal = file("removal", 2, 2, Some(FIRST));
+    let voters = BTreeSet::from([node(1), node(2)]);
+    let votes = VoteFacts {
+        quorate: Some(true),
+        forced: 0,
+        decided: 0,
+        stored: 0,
+        needs_force: false,
+        voters: &voters,
+    };
+    for (of_node_2, is_removed) in [
+        (removal.clone(), true),
+        (file("a setting", 3, 2, Some(second)), true),
+        (file("added again", 3, 3, Some(second)), false),
+    ] {
+        let mut reports = MemberReports::new(&settings(3, 3, 1_000));
+        reports.on_installed(own.clone());
+        let state = reports.begin_sync();
+        for (number, file) in (1..).zip([&removal, &of_node_2, &own]) {
+            let file = file.clone();
+            reports.on_report(
+                node(number),
+                MemberState {
+                    file,
+                    ..state.clone()
+                },
+            );
+        }
+        reports.on_ring(&completion(&[1, 2, 3]).members);
+        assert_eq!(reports.is_removed(&votes), is_removed, "{of_node_2:?}");
+    }
 }

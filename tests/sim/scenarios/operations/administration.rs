@@ -39,6 +39,8 @@ tests! {
     an_edit_that_is_taken_back_applies_once_its_machines_are_stopped,
     a_file_from_before_a_force_does_not_retire_the_forced_node,
     a_node_retires_when_the_edit_that_has_added_it_is_taken_back,
+    a_node_that_was_added_again_does_not_retire_for_its_earlier_removal,
+    a_node_whose_removal_an_edit_has_replaced_does_not_retire,
     a_node_returns_once_the_strangers_in_its_ring_are_stopped,
     a_force_that_a_reload_has_interrupted_works_when_it_is_repeated,
     nodes_that_were_listed_again_with_a_former_key_return_with_the_present_one,

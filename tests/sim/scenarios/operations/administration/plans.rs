@@ -389,6 +389,58 @@ pub(crate) fn a_node_retires_when_the_edit_that_has_added_it_is_taken_back() {
     }
 }
 
+/// Node 2 is removed and added again while node 1 is isolated. Node 1 gets the first of these files
+/// before it merges, and so brings a file that lacks node 2.
+pub(crate) fn a_node_that_was_added_again_does_not_retire_for_its_earlier_removal() {
+    for disk_ms in [3, 10, 30] {
+        for add_ms in [5, 10, 20] {
+            let mut plan = Plan::of(
+                5,
+                &[
+                    (0, fault(1, Fault::PowerCut, 60_000)),
+                    (10_000, fault(0, Fault::Isolation, 60_000)),
+                    (20_000, change(2, Change::Remove(1))),
+                    (25_000, change(2, Change::Add(0))),
+                ],
+            );
+            plan.file.token_tenths = 0;
+            plan.disk_max = Duration::from_millis(disk_ms);
+            plan.end = Duration::from_millis(25_000 + add_ms);
+            let tally = plan_holds(&plan);
+            assert_eq!(tally.of("node remove (absent)", "applied"), 1, "{tally}");
+            assert_eq!(tally.of("node add", "applied"), 1, "{tally}");
+        }
+    }
+}
+
+/// The removal of node 1 waits for its disk. Meanwhile its old file is edited to remove node 2
+/// instead, and copied to node 3. So node 1 loses its vote, and gets it back at once.
+pub(crate) fn a_node_whose_removal_an_edit_has_replaced_does_not_retire() {
+    let edit = HandEdit {
+        change: Change::Remove(1),
+        raises_version: true,
+        copies: u8::MAX,
+        then: Then::Reload,
+    };
+    for repaired_ms in 1..10 {
+        let mut plan = Plan::of(
+            3,
+            &[
+                (0, change(0, Change::Votes(0, 2))),
+                (1000, fault(0, Fault::FullVar, 60_000)),
+                (2000, change(1, Change::Remove(0))),
+                (5000, Step::Edit(0, edit)),
+            ],
+        );
+        plan.file.version = 0;
+        plan.disk_max = Duration::from_millis(1);
+        plan.end = Duration::from_millis(5000 + repaired_ms);
+        let tally = plan_holds(&plan);
+        assert_eq!(tally.of("config set", "refused"), 0, "{tally}");
+        assert_eq!(tally.of("edit", "reloaded"), 1, "{tally}");
+    }
+}
+
 /// Node 1 is removed and added again, but starts with an edit that lists two further machines. They
 /// learn the voters from it, and keep it in their ring while nodes 2 and 3 have quorum.
 pub(crate) fn a_node_returns_once_the_strangers_in_its_ring_are_stopped() {
