@@ -12,12 +12,9 @@
 //! 4. Of two nodes that merge, at most one had quorum without a gap. Otherwise each would kill the
 //!    other.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
-use ipc::message::{Event, RingId, cpg, quorum, votequorum};
+use ipc::message::{ClientId, Event, RingId, cpg, quorum, votequorum};
 use protocol::Member;
 
 /// The property's name in reports.
@@ -26,23 +23,26 @@ pub const PROPERTY: &str = "views in step";
 /// What the clients of one incarnation of a node were told last.
 #[derive(Debug, Default)]
 pub struct Views {
-    /// By the node list of the quorum service, with the incarnations of the members if they are
-    /// known.
-    listed: Option<(RingId, Arc<[u32]>, Vec<Member>)>,
-    /// The nodes that have joined by that list.
+    /// All views, by the node lists of the quorum service.
+    listed: Vec<ListedView>,
+    /// The nodes that have joined by the last list.
     joined: Vec<u32>,
     /// By the quorum callback.
     quorum: Option<(RingId, bool)>,
     votequorum: Option<RingId>,
-    cpg: Option<RingId>,
-    /// The views before the listed one that cpg has yet to name, oldest first, with their members.
-    cpg_owes: VecDeque<(RingId, Arc<[u32]>)>,
-    /// The last view of cpg was one of those.
-    is_cpg_late: bool,
-    /// The view before the listed one, until cpg has named the listed one.
-    former: Option<RingId>,
+    /// For each client of cpg, an index into `listed`. Events that were held are released client by
+    /// client, so one can be several views ahead of another.
+    cpg: BTreeMap<ClientId, usize>,
     /// The last event of cpg was the join of a process.
     has_join: bool,
+}
+
+#[derive(Debug)]
+struct ListedView {
+    ring: RingId,
+    members: Arc<[u32]>,
+    /// Those of the members. Empty if the ring had already ended.
+    incarnations: Vec<Member>,
 }
 
 /// For the sequence number and representative of each ring: pairs of a node that had quorum until
@@ -79,10 +79,11 @@ impl Merges {
 }
 
 impl Views {
-    /// Checks rules 1 to 3 for the next event. `installed`: the ring that the node is in, with its
-    /// members.
+    /// Checks rules 1 to 3 for the next event of a client. `installed`: the ring that the node is
+    /// in, with its members.
     pub fn check(
         &mut self,
+        client: ClientId,
         event: &Event,
         installed: Option<(RingId, &[Member])>,
     ) -> Result<(), String> {
@@ -97,22 +98,25 @@ impl Views {
                 let incarnations = installed
                     .filter(|(id, _)| id == ring)
                     .map_or(&[][..], |(_, members)| members);
-                let before =
-                    self.listed
-                        .replace((*ring, Arc::clone(members), incarnations.to_vec()));
-                let Some((last, former, former_incarnations)) = before else {
+                self.listed.push(ListedView {
+                    ring: *ring,
+                    members: Arc::clone(members),
+                    incarnations: incarnations.to_vec(),
+                });
+                let [.., before, _] = &self.listed[..] else {
                     return Ok(());
                 };
-                self.former = Some(last);
-                let mut told = [self.quorum.map(|(ring, _)| ring), self.cpg];
-                // The incarnations of a ring of several are unknown only if it had ended.
-                let had_ended = former_incarnations.is_empty() && former.len() > 1;
-                if had_ended && told[1].take().is_some_and(|ring| ring != last) {
-                    self.cpg_owes.push_back((last, Arc::clone(&former)));
-                }
-                if told.iter().flatten().any(|ring| *ring != last) {
+                let former = &before.members;
+                let had_ended = before.incarnations.is_empty() && former.len() > 1;
+                let foremost = self.cpg.values().max().filter(|_| !had_ended);
+                let told = [
+                    self.quorum.map(|(ring, _)| ring),
+                    foremost.map(|index| self.listed[*index].ring),
+                ];
+                if told.iter().flatten().any(|ring| *ring != before.ring) {
                     return Err(format!(
-                        "{last:?} was skipped: quorum and cpg have {told:?}"
+                        "{:?} was skipped: quorum and cpg have {told:?}",
+                        before.ring
                     ));
                 }
                 let has_ended = |node: u32| {
@@ -120,7 +124,7 @@ impl Views {
                         members.iter().find(|it| it.node.get() == node).copied()
                     };
                     !members.contains(&node)
-                        || of(&former_incarnations)
+                        || of(&before.incarnations)
                             .zip(of(incarnations))
                             .is_some_and(|(a, b)| a != b)
                 };
@@ -141,17 +145,13 @@ impl Views {
                 members,
             }) => {
                 self.quorum = Some((*ring, *quorate));
-                if self
-                    .listed
-                    .as_ref()
-                    .is_some_and(|(id, listed, _)| id != ring || listed != members)
-                {
+                let listed = self.listed.last();
+                if listed.is_some_and(|it| it.ring != *ring || it.members != *members) {
                     return Err(format!(
-                        "quorum names {ring:?} of {members:?}, the node list {:?}",
-                        self.listed
+                        "quorum names {ring:?} of {members:?}, the node list {listed:?}"
                     ));
                 }
-                if self.listed.is_some() && self.votequorum.is_some_and(|id| id != *ring) {
+                if listed.is_some() && self.votequorum.is_some_and(|id| id != *ring) {
                     return Err(format!(
                         "quorum names {ring:?}, votequorum {:?}",
                         self.votequorum
@@ -161,53 +161,23 @@ impl Views {
             Event::Votequorum(votequorum::Event::NodeList { ring, .. }) => {
                 let before = self.votequorum.replace(*ring);
                 if before
-                    .zip(self.listed.as_ref())
-                    .is_some_and(|(before, (last, ..))| before != *last)
+                    .zip(self.listed.last())
+                    .is_some_and(|(before, last)| before != last.ring)
                 {
                     return Err(format!("only votequorum has named {before:?}"));
                 }
             }
-            Event::Cpg(cpg::Event::TotemConfigurationChange { ring, .. })
-                if self.listed.is_some() =>
-            {
-                // Each client gets the event. One whose join was among the last messages of a ring
-                // gets that ring first, before those that are still owed.
-                let has_ended = self
-                    .listed
-                    .iter()
-                    .any(|(.., incarnations)| incarnations.is_empty());
-                let has_join = std::mem::take(&mut self.has_join);
-                if has_join && self.cpg_owes.is_empty() && self.former == Some(*ring) {
-                    // The last messages have waited for a verdict of "no quorum" on the listed view.
-                    self.cpg = Some(*ring);
-                    return Ok(());
-                }
-                self.former
-                    .take_if(|_| self.quorum.is_some_and(|(id, _)| id == *ring));
-                let is_behind = self.is_cpg_late || has_ended || !self.cpg_owes.is_empty();
-                let is_repeated = self.cpg.replace(*ring) == Some(*ring) && is_behind;
-                let owed = if is_repeated {
-                    None
-                } else {
-                    self.cpg_owes.pop_front()
-                };
-                self.is_cpg_late = is_repeated || owed.is_some();
-                let next = owed
-                    .map(|(ring, _)| ring)
-                    .or(self.quorum.map(|(ring, _)| ring));
-                if !is_repeated && next != Some(*ring) {
-                    return Err(format!("cpg names {ring:?}, quorum {next:?}"));
-                }
+            Event::Cpg(_) if self.listed.is_empty() => {}
+            Event::Cpg(cpg::Event::TotemConfigurationChange { ring, .. }) => {
+                return self.check_cpg_ring(client, *ring);
             }
             Event::Cpg(cpg::Event::ConfigurationChange { joined, .. }) => {
                 self.has_join = !joined.is_empty();
-                let owed = self.cpg_owes.front().map(|(_, named)| named);
-                let named = owed.or(self.listed.as_ref().map(|(_, named, _)| named));
-                let is_unnamed = |node| named.is_some_and(|named| !named.contains(&node));
+                let views = &self.listed[self.view_of(client)..];
+                let is_unnamed = |node| views.iter().all(|view| !view.members.contains(&node));
                 if joined.iter().any(|process| is_unnamed(process.nodeid)) {
                     return Err(format!(
-                        "{joined:?} joined a group, but quorum has named {:?}",
-                        self.listed
+                        "{joined:?} joined a group, but quorum has named {views:?}"
                     ));
                 }
             }
@@ -216,9 +186,91 @@ impl Views {
         Ok(())
     }
 
-    /// A cpg client has gone, and perhaps the last one.
-    pub fn forget_cpg(&mut self) {
-        self.cpg = None;
-        self.cpg_owes.clear();
+    /// A client gets its view again or the next one, and only after the quorum callback. Its first
+    /// one, also after a join, can be any that it has not passed.
+    fn check_cpg_ring(&mut self, client: ClientId, ring: RingId) -> Result<(), String> {
+        let from = self.view_of(client);
+        let begins = std::mem::take(&mut self.has_join) || !self.cpg.contains_key(&client);
+        let is_announced = |view: &ListedView| {
+            self.quorum
+                .is_some_and(|(last, _)| view.ring.seq <= last.seq)
+        };
+        let possible = self.listed[from..]
+            .iter()
+            .take(if begins { usize::MAX } else { 2 })
+            .take_while(|view| is_announced(view));
+        let rings = Vec::from_iter(possible.map(|view| view.ring));
+        let Some(steps) = rings.iter().position(|it| *it == ring) else {
+            return Err(format!("cpg names {ring:?} to {client:?}, not {rings:?}"));
+        };
+        self.cpg.insert(client, from + steps);
+        Ok(())
+    }
+
+    /// The index of the view that a cpg client is in. If it has not been told one, that is the
+    /// earliest whose last messages may still be waiting.
+    fn view_of(&self, client: ClientId) -> usize {
+        self.cpg.get(&client).copied().unwrap_or_else(|| {
+            let former = &self.listed[..self.listed.len() - 1];
+            let was_current = |view: &ListedView| !view.incarnations.is_empty();
+            former.iter().rposition(was_current).unwrap_or(0)
+        })
+    }
+
+    /// A client has gone.
+    pub fn forget(&mut self, client: ClientId) {
+        self.cpg.remove(&client);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Two cpg clients know ring 1. Quorum then names rings 2 to 4, which have ended already, and
+    /// cpg names these rings to these clients.
+    fn check_late(events: &[(u64, u64)]) -> Result<(), String> {
+        let ring = |seq| RingId { nodeid: 1, seq };
+        let members: Arc<[u32]> = Arc::new([1, 2]);
+        let name = |views: &mut Views, client, seq| {
+            let change = cpg::Event::TotemConfigurationChange {
+                ring: ring(seq),
+                members: members.to_vec(),
+            };
+            views.check(ClientId(client), &Event::Cpg(change), None)
+        };
+        let mut views = Views::default();
+        for seq in 1..=4 {
+            let list = quorum::Event::NodeListNotification {
+                ring: ring(seq),
+                members: Arc::clone(&members),
+                joined: Arc::new([]),
+                left: Arc::new([]),
+            };
+            let verdict = quorum::Event::QuorumNotification {
+                quorate: true,
+                ring: ring(seq),
+                members: Arc::clone(&members),
+            };
+            views.check(ClientId(0), &Event::Quorum(list), None)?;
+            views.check(ClientId(0), &Event::Quorum(verdict), None)?;
+            if seq == 1 {
+                name(&mut views, 1, seq)?;
+                name(&mut views, 2, seq)?;
+            }
+        }
+        let mut events = events.iter();
+        events.try_for_each(|&(client, seq)| name(&mut views, client, seq))
+    }
+
+    #[test]
+    fn late_views_may_come_client_by_client_but_only_in_their_order() {
+        assert_eq!(check_late(&[(1, 2), (2, 2), (1, 3), (2, 3)]), Ok(()));
+        assert_eq!(check_late(&[(1, 2), (1, 3), (2, 2), (2, 3)]), Ok(()));
+        assert_eq!(check_late(&[(1, 2), (1, 3), (9, 2), (9, 3)]), Ok(()));
+        assert!(check_late(&[(1, 3)]).is_err());
+        assert!(check_late(&[(1, 2), (1, 3), (1, 2)]).is_err());
+        assert!(check_late(&[(1, 2), (1, 3), (2, 3)]).is_err());
+        assert!(check_late(&[(9, 5)]).is_err());
     }
 }

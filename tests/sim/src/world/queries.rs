@@ -117,6 +117,7 @@ impl World {
         &mut self,
         index: usize,
         executive: &Executive,
+        client: ipc::message::ClientId,
         event: &ipc::message::Event,
     ) {
         // corosync-qdevice needs each ring from votequorum in order to vote. The other services
@@ -145,7 +146,7 @@ impl World {
                 visit.members,
             )
         });
-        let checked = merged.and(node.views.check(event, installed));
+        let checked = merged.and(node.views.check(client, event, installed));
         let checked = checked.map_err(|story| format!("node {}: {story}", node.identity.id));
         self.note(views_in_step::PROPERTY, checked);
     }

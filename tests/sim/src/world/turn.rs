@@ -268,7 +268,7 @@ impl World {
                     }
                 }
                 ClientInput::Gone(client) => {
-                    self.nodes[index].views.forget_cpg();
+                    self.nodes[index].views.forget(client);
                     executive.handle(now, NodeInput::Client(client, ClientChange::Gone));
                 }
                 ClientInput::Request(id, request, message) => {
@@ -330,8 +330,10 @@ impl World {
                 continue;
             };
             match &effect {
-                Effect::Notify { event, .. } => self.check_views(index, executive, event),
-                Effect::Disconnect { .. } => self.nodes[index].views.forget_cpg(),
+                Effect::Notify { client, event } => {
+                    self.check_views(index, executive, *client, event)
+                }
+                Effect::Disconnect { client, .. } => self.nodes[index].views.forget(*client),
                 _ => {}
             }
             if let Effect::Notify {
