@@ -259,7 +259,10 @@ impl MemberReports {
         // added this node again, or by an edit. Config sync replaces no file without a version.
         let own = &self.own.file;
         let is_later = |file: &InstalledFile, agreement| {
-            own.version == 0 || own.yields_to(file.version, agreement) || mutant!(RetiresForAnyFile)
+            if mutant!(RetiresForAnyFile) {
+                return true;
+            }
+            own.version == 0 || own.yields_to(file.version, agreement)
         };
         self.files()
             .filter_map(|file| file.distribution().filter(|it| is_later(file, *it)))
