@@ -196,6 +196,8 @@ pub(super) struct Rollout {
     just_started: Hosts,
     /// The hosts that had quorum after the last turn, and have not stopped since.
     staying: Hosts,
+    /// The last partition that has had quorum.
+    last_quorate: Hosts,
 }
 
 impl Rollout {
@@ -270,6 +272,9 @@ impl Rollout {
     pub(super) fn record(&mut self, quorate: &Hosts) {
         self.just_started = &self.just_started - quorate;
         self.staying.clone_from(quorate);
+        if !quorate.is_empty() {
+            self.last_quorate.clone_from(quorate);
+        }
     }
 
     /// The rule by which these members have no quorum.
@@ -283,8 +288,15 @@ impl Rollout {
         let has_kept_quorum = files()
             .chain([old])
             .all(|it| wins(it, &self.staying, has_device));
+        // `last_man_standing` leaves only the last partition with quorum as the voters.
+        let lacks_survivors = |file: &File| {
+            let (present, absent) = (&self.last_quorate & members, &self.last_quorate - members);
+            file.has(Feature::LastManStanding) && file.votes_of(&absent) > file.votes_of(&present)
+        };
         if !wins(old, members, has_device) {
             Some(Wait::OldVoters)
+        } else if lacks_survivors(old) {
+            Some(Wait::EarlierVotes)
         } else if self.may_be_stored && self.new.as_ref().is_some_and(lacks_new_majority) {
             Some(Wait::NewVoters)
         } else if has_just_started && old.has(Feature::TwoNode) && !old.hosts().is_subset(members) {
@@ -351,6 +363,24 @@ mod tests {
             }
             let found = rollout.reason_for(&hosts(members), &site);
             assert_eq!(found, expected, "{old} becomes {new}");
+        }
+    }
+
+    #[test]
+    fn a_majority_waits_only_for_most_survivors_of_last_man_standing() {
+        for (file, members, expected) in [
+            ("abcde last_man_standing", "ace", Some(Wait::EarlierVotes)),
+            ("abcde last_man_standing", "abe", None),
+            ("abcde", "ace", None),
+        ] {
+            let (mut site, mut rollout) = (Site::default(), Rollout::default());
+            for step in Script::parse(&format!("setup {file}, start abcde")).steps() {
+                site.apply(step);
+                rollout.apply(step);
+            }
+            rollout.record(&hosts("bde"));
+            let found = rollout.reason_for(&hosts(members), &site);
+            assert_eq!(found, expected, "{members} of {file}");
         }
     }
 }
