@@ -4,8 +4,8 @@
 //!    [`BATCH_INTERVAL`], so that their messages share frames and visits.
 //! 2. **The token is held by the only member that sends**, because the next message probably comes
 //!    from there. It circulates after each message, because the sender gets that back only when all
-//!    members have it. During a stream it is held for one rotation time, and in an idle ring for
-//!    `token_hold`.
+//!    members have it. During a stream it is held for one rotation time, at full speed for up to
+//!    [`HOLD_FULL_SPEED`], and in an idle ring for `token_hold`.
 //! 3. **The token moves when another member needs it**: one that sends, lacks a frame, waits for a
 //!    stable frame, or has requested it. Distant members that take turns need it all the time,
 //!    because a request would take longer than the circulating token. Such a member only keeps it for
@@ -27,6 +27,14 @@ const STREAM_GAP: Duration = Duration::from_millis(3);
 /// A sender that streams holds the token for one rotation time, or this long. Its messages come back
 /// later by the hold, but more rotations would cost more packets than the messages do.
 const HOLD_MIN: Duration = Duration::from_millis(1);
+
+/// Each message of a stream earns this much hold, so only one of over 60,000 a second outlasts
+/// [`HOLD_MIN`]. Such a stream is limited by the CPU, of which a rotation in each millisecond takes a
+/// sixth.
+const HOLD_PER_MESSAGE: Duration = Duration::from_micros(16);
+
+/// The most that messages can earn.
+const HOLD_FULL_SPEED: Duration = Duration::from_millis(5);
 
 /// How long the token waits for the next message of a client that has just got its last one back. It
 /// is a quarter of [`HOP_DISTANT`], which bounds the cost if no client answers.
@@ -55,6 +63,8 @@ pub(crate) struct Pacer {
     had_sent: bool,
     /// A message was queued since this node last sequenced frames.
     has_queued: bool,
+    /// The messages that were queued since the token was forwarded.
+    queued: u32,
     /// When the last message was queued.
     queued_at: Instant,
     /// Until then, the clients here do not wait for one message before they send the next.
@@ -105,6 +115,7 @@ impl Pacer {
             has_sent: false,
             had_sent: false,
             has_queued: false,
+            queued: 0,
             queued_at: now,
             streams_until: now,
             last,
@@ -146,7 +157,8 @@ impl Pacer {
             // A client that has stopped sending may wait for its messages, which need a rotation.
             let silent = self.queued_at + rotation.max(BATCH_INTERVAL * 2);
             let stream_ends = silent.min(self.streams_until).max(now);
-            stream_ends.min(self.came_at + rotation.max(HOLD_MIN).min(hold))
+            let earned = (HOLD_PER_MESSAGE * self.queued).clamp(HOLD_MIN, HOLD_FULL_SPEED);
+            stream_ends.min(self.came_at + rotation.max(earned).min(hold))
         } else if is_idle {
             self.came_at + hold
         } else {
@@ -182,6 +194,7 @@ impl Pacer {
 
     /// A message was queued.
     pub(crate) fn on_queued(&mut self, now: Instant) {
+        self.queued = self.queued.saturating_add(1);
         self.queued_at = now;
         // A second message before the first was sequenced: the clients do not wait for each
         // delivery, so treat them as a stream.
@@ -217,6 +230,7 @@ impl Pacer {
     /// The token was forwarded with this sequence number.
     pub(crate) fn on_forwarded(&mut self, seq: Seq) {
         self.forwarded = seq;
+        self.queued = 0;
         self.senders = 0;
     }
 
@@ -291,6 +305,25 @@ mod tests {
             sender(1, 2).forwards_at(NOW, &QUIET),
             NOW + BATCH_INTERVAL * 2
         );
+    }
+
+    #[test]
+    fn only_a_stream_at_full_speed_holds_the_token_for_longer() {
+        // 20,000, 60,000 and 80,000 messages a second, and the first rate again.
+        let mut pacer = sender(1, 2);
+        let mut now = NOW;
+        let holds = [5, 15, 20, 5].map(|batch| {
+            let came_at = now;
+            while pacer.forwards_at(now, &QUIET) > now {
+                now += BATCH_INTERVAL;
+                (0..batch).for_each(|_| pacer.on_queued(now));
+            }
+            pacer.on_forwarded(Seq(8));
+            pacer.on_visit(now, Seq(8));
+            pacer.on_sequenced(Seq(8));
+            now.since(came_at)
+        });
+        assert_eq!(holds, [1, 1, 5, 1].map(ms));
     }
 
     #[test]
