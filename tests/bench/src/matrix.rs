@@ -165,11 +165,8 @@ impl Matrix {
         };
         let mut all = vec![contender(Flavour::Ours.to_string(), Flavour::Ours, None)];
         for build in &self.against {
-            let name = build
-                .file_name()
-                .unwrap_or_default()
-                .to_string_lossy()
-                .into_owned();
+            // Its file name alone would usually be that of Debian's daemon.
+            let name = build.display().to_string();
             all.push(contender(name, Flavour::Ours, Some(build.clone())));
         }
         if !self.no_corosync {
