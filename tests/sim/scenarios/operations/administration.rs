@@ -38,6 +38,8 @@ tests! {
     blank_machines_with_a_grown_file_start_no_second_cluster,
     an_edit_that_is_taken_back_applies_once_its_machines_are_stopped,
     a_file_from_before_a_force_does_not_retire_the_forced_node,
+    a_joined_node_that_has_missed_a_forced_change_returns_with_the_present_file,
+    a_forced_node_without_a_vote_regains_quorum_once_its_file_has_one,
     a_node_retires_when_the_edit_that_has_added_it_is_taken_back,
     a_node_that_was_added_again_does_not_retire_for_its_earlier_removal,
     a_node_whose_removal_an_edit_has_replaced_does_not_retire,

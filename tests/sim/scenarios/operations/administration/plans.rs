@@ -364,6 +364,54 @@ pub(crate) fn a_file_from_before_a_force_does_not_retire_the_forced_node() {
     }
 }
 
+/// Node 2 gets its files while it is cut off. Node 3 is forced, and then makes another file with
+/// their version. Config sync does not replace that of a join, so the administrator copies one.
+pub(crate) fn a_joined_node_that_has_missed_a_forced_change_returns_with_the_present_file() {
+    let mut plan = Plan::of(
+        4,
+        &[
+            (0, Step::Lose(1)),
+            (15, Step::Run(0, Command::Replace)),
+            (23, fault(1, Fault::Partition(2), 15_000)),
+            (40, fault(2, Fault::Isolation, 15_000)),
+            (8_000, Step::Force(2, ForceBy::Command)),
+            (20_000, change(2, Change::Remove(0))),
+        ],
+    );
+    plan.file.tie = Tie::Lowest;
+    let tally = plan_holds(&plan);
+    assert_eq!(tally.of("force", "applied"), 1, "{tally}");
+    assert!(tally.of("finished at the end", "an edit") > 0, "{tally}");
+}
+
+/// Node 1 is forced, and restarts with a file in which it has no vote. Force is then refused.
+pub(crate) fn a_forced_node_without_a_vote_regains_quorum_once_its_file_has_one() {
+    let edit = |change| {
+        let then = Then::Restart;
+        let (raises_version, copies) = (false, u8::MAX);
+        Step::Edit(
+            0,
+            HandEdit {
+                change,
+                raises_version,
+                copies,
+                then,
+            },
+        )
+    };
+    let tally = holds(
+        2,
+        &[
+            (0, fault(1, Fault::PowerCut, 4_000)),
+            (3_000, Step::Force(0, ForceBy::Removal)),
+            (8_000, edit(Change::Add(1))),
+            (12_000, edit(Change::Votes(0, 0))),
+        ],
+    );
+    let edits = tally.of("finished at the end", "a vote for a node to be forced");
+    assert_eq!(edits, 1, "{tally}");
+}
+
 /// The edit has kept the version of a command's file. If node 3 stayed because its own file ranks
 /// higher, it would retire at the next edit, which may list it again.
 pub(crate) fn a_node_retires_when_the_edit_that_has_added_it_is_taken_back() {

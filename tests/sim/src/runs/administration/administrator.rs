@@ -36,6 +36,9 @@ pub(super) struct Administrator {
     pub(super) is_force_unstored: bool,
     /// Files were written by hand, and no reload or restart may have followed.
     pub(super) owes_reload: bool,
+    /// The machines that were left out by force before they had been in a ring with quorum. The file
+    /// of a join has no rank until then, so a forced change with the same version does not replace it.
+    pub(super) unranked: Vec<usize>,
     pub(super) watch: QuorumWatch,
     /// The files that were written by hand on one machine only.
     pub(super) lone_edits: Vec<(usize, ConfigFile)>,
@@ -125,6 +128,7 @@ impl Administrator {
             may_join: std::array::from_fn(|machine| !plan.file.lists(machine)),
             is_force_unstored: false,
             owes_reload: false,
+            unranked: Vec::new(),
             watch: QuorumWatch::default(),
             lone_edits: Vec::new(),
             overwritten: Vec::new(),
@@ -560,17 +564,9 @@ impl Administrator {
             let is_removal = file
                 .and_then(|file| self.distribute("node remove --force", on, file, (None, true)))
                 .is_some();
-            // The file of a join has no rank yet, so a forced change with the same version does not
-            // replace it.
-            let has_no_rank = |machine: usize| {
-                self.file(machine).is_some()
-                    && self.world.nodes()[machine]
-                        .disk
-                        .voter_sets()
-                        .next()
-                        .is_none()
-            };
-            self.owes_reload |= is_removal && (0..MACHINES).any(has_no_rank);
+            let has_no_rank = |it: &usize| self.file(*it).is_some() && self.voters(*it).is_empty();
+            self.unranked
+                .extend(Vec::from_iter((0..MACHINES).filter(has_no_rank)));
             let report = |this: &Self| this.issued.last().and_then(|last| last.report);
             self.wait_for(self.scaled(FORCE_MAX) * 2, |this| {
                 !is_removal || report(this).is_some()

@@ -11,12 +11,14 @@
 //! - If a file that was written by hand is not on all nodes yet, or was not reloaded, one file is
 //!   copied to all and reloaded. A file without a version counts as such: no peer replaces it.
 //!   Daemons that this file lacks are stopped, because their files would block the reload. Machines
-//!   that it lists again get the present key.
+//!   that it lists again get the present key. The same goes for a machine that has joined, and has
+//!   missed a forced change with the version of its file.
 //! - A removed machine that has returned is stopped, if it keeps a node outside that no longer
 //!   knows it.
 //! - If lost disks had half of the votes, quorum is forced. That includes the votes of a removal
 //!   that was not complete. It is also forced if all members have just started, and the machines
-//!   that can run are no majority of their file. A force that was interrupted is repeated.
+//!   that can run are no majority of their file. A force that was interrupted is repeated. If
+//!   force is refused because the members have no vote, an edit gives them one.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -153,8 +155,14 @@ impl Administrator {
             self.finish_edit(on, file);
             "an edit"
         } else if needs_force {
-            self.force(on, ForceBy::Command);
-            "force, because machines were lost"
+            if self.force(on, ForceBy::Command) == "refused" && file.votes[on] == Some(0) {
+                let mut file = file;
+                file.votes[on] = Some(1);
+                self.finish_edit(on, file);
+                "a vote for a node to be forced"
+            } else {
+                "force, because machines were lost"
+            }
         } else if let Some(machine) = returning.filter(|_| leader.is_some()) {
             self.world.machines.all[machine].is_fenced = false;
             if self.has_half(machine, &[machine]) || self.has_unknown_key(machine, on) {
@@ -201,7 +209,15 @@ impl Administrator {
         let lacks_key = |it: &usize| {
             self.is_ready(*it) && self.was_unlisted(*it) && self.has_unknown_key(*it, on)
         };
+        let has_missed_force = |it: &usize| {
+            let differs = |own: ConfigFile| {
+                let mut others = files.clone();
+                others.any(|other| other.version == own.version && other != own)
+            };
+            self.unranked.contains(it) && self.file(*it).is_some_and(differs)
+        };
         self.owes_reload
+            || concerned.iter().any(has_missed_force)
             || is_by_hand(file) && concerned.iter().any(lacks_key)
             || files.clone().any(is_by_hand) && files.clone().any(|other| other != file)
     }
