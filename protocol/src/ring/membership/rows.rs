@@ -162,8 +162,12 @@ impl Rows {
 
     /// Whether the row of `owner` is known and lists `member`.
     pub(crate) fn says(&self, owner: Member, member: Member) -> bool {
-        self.get(owner)
-            .is_some_and(|row| row.reaches.binary_search(&member).is_ok())
+        self.reached_by(owner).binary_search(&member).is_ok()
+    }
+
+    /// The members that the row of `owner` lists, ascending.
+    pub(crate) fn reached_by(&self, owner: Member) -> &[Member] {
+        self.get(owner).map_or(&[], |row| &row.reaches)
     }
 
     /// The peers that `owner` damps, ascending.

@@ -412,7 +412,11 @@ impl Merge {
             .arm_earlier(Timer::MergeDetect, common.now + common.settings.merge);
         let serial = common.next_serial();
         let ring = &common.installed.members;
-        let listed = first_distinct(ring.iter().copied().chain(common.reach.peers()));
+        // A row is passed on only with all that it reaches. A peer without a member's row would
+        // guess its votes, and might never choose the same ring as this node.
+        let reached = ring.iter().flat_map(|it| common.reach.rows.reached_by(*it));
+        let listed = ring.iter().copied().chain(common.reach.peers());
+        let listed = first_distinct(listed.chain(reached.copied()));
         let reach = common.reach.table(listed);
         let notice = MergeDetect {
             ring: common.installed.ring,
