@@ -253,7 +253,9 @@ impl<C: LoadedConfig> FileStore<C> {
                 let line = format!("cannot store the new cluster key next to {path}: {error}");
                 self.refuse(check, Checked::Bad(vec![line]));
             }
-            (FileWrite::Fetched { .. }, Ok(())) => self.results.push_back(Done::FileTaken),
+            (FileWrite::Fetched { file, .. }, Ok(())) => {
+                self.results.push_back(Done::FileTaken(file));
+            }
             _ => {}
         }
     }

@@ -63,6 +63,9 @@ const NEWS_INTERVAL_LONG: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub(crate) struct ConfigSync {
     file: InstalledFile,
+    /// A fetched file that is on the disk, but not applied yet. It is announced instead of `file`: no
+    /// reload applies it until all members have it, and its source may be gone.
+    fetched: Option<InstalledFile>,
     /// Nodes with a session.
     peers: BTreeMap<NodeId, SyncPeer>,
     /// The earliest announcement of all peers.
@@ -149,31 +152,52 @@ pub(crate) struct FilePiece {
 impl ConfigSync {
     /// Records that this node now has this file.
     pub(crate) fn keep(&mut self, now: Instant, mut file: InstalledFile) {
-        if file.digest == self.file.digest {
+        let known = [self.offered(), &self.file];
+        if let Some(known) = known.into_iter().find(|it| it.digest == file.digest) {
             // Another node may have fetched a part of it. A new agreement comes without a text.
-            file.text = self.file.text.clone();
+            file.text = known.text.clone();
         }
+        self.fetched = None;
         // A fetch under way was judged against the old file, so it ends with a new one.
         if self.file != file {
             self.file = file;
             self.coming = None;
-            // The members of the ring get the file from the change itself.
-            self.peers
-                .values_mut()
-                .for_each(|peer| peer.announce(now + INSTALL_MAX));
+            self.announce(now);
+        }
+        self.schedule();
+    }
+
+    /// Records that a fetched file has been written.
+    pub(crate) fn pass_on(&mut self, now: Instant, file: InstalledFile) {
+        if self.offered().digest != file.digest {
+            self.fetched = Some(file);
+            self.announce(now);
             self.schedule();
         }
     }
 
+    fn announce(&mut self, now: Instant) {
+        // The members of the ring get the file from the change itself.
+        self.peers
+            .values_mut()
+            .for_each(|peer| peer.announce(now + INSTALL_MAX));
+    }
+
+    /// The file that other nodes may fetch.
+    fn offered(&self) -> &InstalledFile {
+        self.fetched.as_ref().unwrap_or(&self.file)
+    }
+
     /// The announcement of this node's file. `None`: other nodes must not get it.
     fn news(&self) -> Option<FileNews> {
-        let mut agreement = self.file.agreement;
+        let file = self.offered();
+        let mut agreement = file.agreement;
         if mutant!(UnagreedFileSpreads) {
             agreement.get_or_insert_default();
         }
         let news = FileNews {
-            digest: self.file.digest,
-            version: self.file.version,
+            digest: file.digest,
+            version: file.version,
             agreement: agreement?,
             skipped_from: agreement?.skipped_from,
         };
@@ -268,7 +292,7 @@ impl ConfigSync {
             Note::News(news) => self.on_news(now, from, news),
             // It is about a file that this node no longer has, or must not hand on.
             Note::Have { digest, .. } | Note::Ask(digest, _)
-                if digest != self.file.digest || self.news().is_none() => {}
+                if digest != self.offered().digest || self.news().is_none() => {}
             Note::Have { edited, .. } => self.on_have(from, edited),
             Note::Ask(digest, offset) => self.answer(from, digest, offset),
             Note::Piece(piece) => self.on_piece(now, from, &piece),
@@ -343,15 +367,16 @@ impl ConfigSync {
             return;
         };
         let room = peer.frame_bytes - HEAD_BYTES;
+        let text = &self.offered().text;
         let start = usize::try_from(offset)
             .unwrap_or(usize::MAX)
-            .min(self.file.text.len());
-        let end = self.file.text.len().min(start.saturating_add(room));
-        let bytes = self.file.text.slice(start..end);
+            .min(text.len());
+        let end = text.len().min(start.saturating_add(room));
+        let bytes = text.slice(start..end);
         let note = Note::Piece(FilePiece {
             digest,
             offset,
-            total: bytes_u32(self.file.text.len()),
+            total: bytes_u32(text.len()),
             bytes,
         });
         self.send(to, &note);

@@ -59,7 +59,7 @@ pub enum Done {
     /// This configuration file and the cluster key in use are on stable storage.
     Installed(InstalledFile),
     /// [`FileRequest::TakeFile`]: the text is in the file. The node requests a reload to apply it.
-    FileTaken,
+    FileTaken(InstalledFile),
     /// [`Effect::DrawKey`]: a new cluster key, or `None` if the cluster has no key.
     KeyDrawn(CommandId, Option<KeyProposal>),
     /// [`Effect::Asked`]: this node's answer.

@@ -60,7 +60,9 @@ impl Node {
         self.reload
             .handle_request(FileRequest::TakeFile(text.to_owned().into(), ring(seq)));
         self.run();
-        self.told.iter().any(|done| matches!(done, Done::FileTaken))
+        self.told
+            .iter()
+            .any(|done| matches!(done, Done::FileTaken(_)))
     }
 
     fn agreement_at_start(&self) -> Option<Agreement> {

@@ -85,7 +85,7 @@ impl Trial {
                     self.version_min = file.version.try_into().expect("a small version");
                     self.key_min = self.store.running().key.0[16];
                 }
-                Done::FileTaken => self.version_min += 1,
+                Done::FileTaken(_) => self.version_min += 1,
                 Done::KeyStored(new) => self
                     .needed_keys
                     .push(new.links.protection.key().expect("a key").0[16]),

@@ -370,7 +370,7 @@ impl World {
             .poll_done()?;
         match &done {
             Done::Checked(..) => self.pass(index, Stage::Verdict),
-            Done::Installed(_) | Done::FileTaken => self.pass(index, Stage::Install),
+            Done::Installed(_) | Done::FileTaken(_) => self.pass(index, Stage::Install),
             _ => {}
         }
         Some(done)
