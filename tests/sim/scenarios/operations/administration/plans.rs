@@ -384,6 +384,89 @@ pub(crate) fn a_joined_node_that_has_missed_a_forced_change_returns_with_the_pre
     assert!(tally.of("finished at the end", "an edit") > 0, "{tally}");
 }
 
+/// A blackout leaves a removal only on node 4. One of the others fetches it, but the other has a full
+/// disk until node 4 is lost. No reload applies a file that only one has, and it blocks every change.
+pub(crate) fn a_fetched_file_spreads_after_its_source_is_lost() {
+    let mut plan = Plan::of(
+        4,
+        &[
+            (0, fault(2, Fault::Isolation, 5_000)),
+            (2_000, cut_for(Stage::Install, 0, 0, Fault::Blackout, 448)),
+            (2_000, cut_for(Stage::Fetch, 0, 0, Fault::FullEtc, 15_000)),
+            (2_000, change(0, Change::Remove(2))),
+            (10_000, Step::Lose(3)),
+        ],
+    );
+    plan.end = Duration::from_secs(20);
+    let tally = plan_holds(&plan);
+    assert_eq!(tally.of("cut", "fetch"), 1, "{tally}");
+    assert_eq!(tally.of("replace a machine", "applied"), 1, "{tally}");
+}
+
+/// Nodes 2 and 1 are removed but keep their files, and node 5 misses the last decision. They return
+/// as a chain: 2 reaches 1, 1 reaches 5, and 5 reaches 4. Node 4 must learn that node 1 has no vote, or
+/// it leaves node 5 to a ring with node 1.
+pub(crate) fn quorum_returns_beside_a_chain_of_removed_machines() {
+    // Whether the power cut undoes the write depends on the disk.
+    for disk_ms in [1, 2, 3, 5, 10, 30] {
+        let mut plan = Plan::of(
+            5,
+            &[
+                (0, change(3, Change::Remove(2))),
+                (500, fault(1, Fault::FullEtc, 60_000)),
+                (1_000, fault(0, Fault::Stop, 10_000)),
+                (2_000, change(3, Change::Remove(1))),
+                (
+                    4_000,
+                    cut_for(Stage::Store, 4, 0, Fault::Partition(0b1000), 60_000),
+                ),
+                (4_000, cut_for(Stage::Store, 5, 0, Fault::PowerCut, 500)),
+                (4_000, change(3, Change::Remove(0))),
+            ],
+        );
+        plan.end = Duration::from_secs(15);
+        plan.disk_max = Duration::from_millis(disk_ms);
+        let tally = plan_holds(&plan);
+        assert_eq!(tally.of("cut", "store"), 2, "{tally}");
+        assert_eq!(
+            tally.of("finished at the end", "a removed machine stopped"),
+            0,
+            "{tally}"
+        );
+    }
+}
+
+/// Node 2 is removed before node 3 gets its vote back. Nodes 1 and 4 are lost, and node 2's file is
+/// edited to lack node 3. With that, they would be a new cluster, which is outside the promise.
+pub(crate) fn blank_machines_get_no_file_without_a_voter_that_none_of_them_knows() {
+    let edit = |on, change, copies, then| {
+        let raises_version = false;
+        Step::Edit(
+            on,
+            HandEdit {
+                change,
+                raises_version,
+                copies,
+                then,
+            },
+        )
+    };
+    let mut plan = Plan::of(
+        4,
+        &[
+            (0, edit(1, Change::Keep(0b1001), 0b1001, Then::Reload)),
+            (490, edit(0, Change::Grow(0b101), 0b110, Then::Restart)),
+            (500, edit(1, Change::Remove(1), u8::MAX, Then::Nothing)),
+            (12_000, Step::Lose(3)),
+            (28_000, Step::Lose(0)),
+            (34_000, edit(1, Change::Remove(2), u8::MAX, Then::Reload)),
+        ],
+    );
+    (plan.file.version, plan.file.token_tenths) = (0, 0);
+    let tally = plan_holds(&plan);
+    assert_eq!(tally.of("edit", "not possible"), 1, "{tally}");
+}
+
 /// Node 1 is forced, and restarts with a file in which it has no vote. Force is then refused.
 pub(crate) fn a_forced_node_without_a_vote_regains_quorum_once_its_file_has_one() {
     let edit = |change| {
@@ -838,11 +921,15 @@ fn fault(machine: usize, fault: Fault, lasts_ms: u64) -> Step {
 }
 
 fn cut(stage: Stage, skips: u8, after_us: u64, fault: Fault) -> Step {
+    cut_for(stage, skips, after_us, fault, 5_000)
+}
+
+fn cut_for(stage: Stage, skips: u8, after_us: u64, fault: Fault, lasts_ms: u64) -> Step {
     Step::Cut(Cut {
         stage,
         skips,
         after: Duration::from_micros(after_us),
         fault,
-        lasts: Duration::from_secs(5),
+        lasts: Duration::from_millis(lasts_ms),
     })
 }

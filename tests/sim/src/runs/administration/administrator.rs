@@ -446,7 +446,7 @@ impl Administrator {
         let mut file = changed(before, edit.change)?;
         file.version += u8::from(edit.raises_version);
         // Outside the promise: nodes without state whose file leaves out the running voters.
-        if file.listed().all(|machine| self.voters(machine).is_empty()) {
+        if self.starts_new_cluster(file) {
             return None;
         }
         let file = self.make(file, true);
@@ -479,6 +479,18 @@ impl Administrator {
         self.follow(edit.then, &replaced);
         self.replaced = replaced;
         Some(())
+    }
+
+    /// Whether this file lists machines without state, and the others do not make them wait for the
+    /// running voters: there are none, or they have left before one of those got its vote.
+    fn starts_new_cluster(&self, file: ConfigFile) -> bool {
+        let is_empty = |machine: usize| self.voters(machine).is_empty();
+        let is_unknown_voter = |voter: usize| {
+            let knows = |machine: usize| self.voters(machine).contains(&voter);
+            !file.lists(voter) && knows(voter) && !file.listed().any(knows)
+        };
+        file.listed().all(is_empty)
+            || file.listed().any(is_empty) && (0..MACHINES).any(is_unknown_voter)
     }
 
     fn follow(&mut self, then: Then, edited: &[(usize, ConfigFile)]) {
