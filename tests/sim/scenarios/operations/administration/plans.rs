@@ -387,20 +387,32 @@ pub(crate) fn a_joined_node_that_has_missed_a_forced_change_returns_with_the_pre
 /// A blackout leaves a removal only on node 4. One of the others fetches it, but the other has a full
 /// disk until node 4 is lost. No reload applies a file that only one has, and it blocks every change.
 pub(crate) fn a_fetched_file_spreads_after_its_source_is_lost() {
-    let mut plan = Plan::of(
-        4,
-        &[
-            (0, fault(2, Fault::Isolation, 5_000)),
-            (2_000, cut_for(Stage::Install, 0, 0, Fault::Blackout, 448)),
-            (2_000, cut_for(Stage::Fetch, 0, 0, Fault::FullEtc, 15_000)),
-            (2_000, change(0, Change::Remove(2))),
-            (10_000, Step::Lose(3)),
-        ],
-    );
-    plan.end = Duration::from_secs(20);
-    let tally = plan_holds(&plan);
+    let tally = plan_holds(&fetched_removal(&[3]));
     assert_eq!(tally.of("cut", "fetch"), 1, "{tally}");
     assert_eq!(tally.of("replace a machine", "applied"), 1, "{tally}");
+}
+
+/// The same, and the node with the full disk is lost, too. The new list then has no majority.
+pub(crate) fn a_fetched_removal_applies_by_force_after_most_of_its_nodes_are_lost() {
+    let mut reloads = 0;
+    for other in [0, 1] {
+        let tally = plan_holds(&fetched_removal(&[other, 3]));
+        reloads += tally.of("finished at the end", "force, and the reload of a removal");
+    }
+    assert!(reloads > 0);
+}
+
+fn fetched_removal(lost: &[usize]) -> Plan {
+    let mut steps = vec![
+        (0, fault(2, Fault::Isolation, 5_000)),
+        (2_000, cut_for(Stage::Install, 0, 0, Fault::Blackout, 448)),
+        (2_000, cut_for(Stage::Fetch, 0, 0, Fault::FullEtc, 15_000)),
+        (2_000, change(0, Change::Remove(2))),
+    ];
+    steps.extend(lost.iter().map(|machine| (10_000, Step::Lose(*machine))));
+    let mut plan = Plan::of(4, &steps);
+    plan.end = Duration::from_secs(20);
+    plan
 }
 
 /// Nodes 2 and 1 are removed but keep their files, and node 5 misses the last decision. They return

@@ -16,7 +16,7 @@
 //! - A removed machine that has returned is stopped, if it keeps a node outside that no longer
 //!   knows it.
 //! - If lost disks had half of the votes, quorum is forced. That includes the votes of a removal
-//!   that was not complete. It is also forced if all members have just started, and the machines
+//!   that was not complete, whose file is then reloaded. It is also forced if all members have just started, and the machines
 //!   that can run are no majority of their file. A force that was interrupted is repeated. If
 //!   force is refused because the members have no vote, an edit gives them one.
 
@@ -160,6 +160,9 @@ impl Administrator {
                 file.votes[on] = Some(1);
                 self.finish_edit(on, file);
                 "a vote for a node to be forced"
+            } else if let Some(machine) = self.with_unused_file(on).filter(|_| leader.is_some()) {
+                self.run(machine, Command::Reload);
+                "force, and the reload of a removal"
             } else {
                 "force, because machines were lost"
             }
@@ -299,6 +302,12 @@ impl Administrator {
             }
             _ => own,
         }
+    }
+
+    /// A member that has a file on its disk that it does not use.
+    fn with_unused_file(&self, on: usize) -> Option<usize> {
+        let mut members = self.members(on).into_iter();
+        members.find(|it| self.file(*it) != self.running(*it))
     }
 
     fn stop_for_good(&mut self, machine: usize) {
