@@ -331,7 +331,7 @@ impl World {
             };
             match &effect {
                 Effect::Notify { client, event } => {
-                    self.check_views(index, executive, *client, event)
+                    self.check_views(index, executive, *client, event);
                 }
                 Effect::Disconnect { client, .. } => self.nodes[index].views.forget(*client),
                 _ => {}

@@ -34,7 +34,7 @@ fn the_page_works_in_a_browser_without_a_network_and_its_picture_can_be_zoomed()
     assert!(report.status.success(), "{report:?}");
 
     let text = fs::read_to_string(&page).expect("a page");
-    let end = "</body></html>\n";
+    let end = "</body></html>";
     let text = text.strip_suffix(end).expect("it is whole").to_owned()
         + "<script>"
         + USE
