@@ -34,6 +34,8 @@ pub(super) struct MemberReports {
     delivered: BTreeMap<NodeId, MemberState>,
     /// The key that each member uses, from its last report or from a round that was applied since.
     keys: BTreeMap<NodeId, Fingerprint>,
+    /// The highest sequence in the agreements that the members have brought into this ring.
+    seq_max: u64,
 }
 
 /// What a command installs.
@@ -60,6 +62,7 @@ impl MemberReports {
             members: Vec::new(),
             delivered: BTreeMap::new(),
             keys: BTreeMap::new(),
+            seq_max: 0,
         }
     }
 
@@ -87,6 +90,8 @@ impl MemberReports {
     /// The sync of a ring is complete.
     pub(super) fn on_ring(&mut self, members: &[Member]) {
         self.members = members.iter().map(|member| member.node).collect();
+        let agreements = self.files().filter_map(|file| file.agreement);
+        self.seq_max = agreements.map(|it| it.seq).max().unwrap_or(0);
         // A node that was absent during a reload may join, but an administrator should correct it.
         for (&node, state) in &self.delivered {
             let sections = self.own.settings.differences(state.settings).join(", ");
@@ -132,6 +137,17 @@ impl MemberReports {
         }
     }
 
+    /// An agreement of this ring, which outranks those of the files that it replaces.
+    pub(super) fn agreement(&self, ring: RingId, round: u32, votes: &VoteFacts<'_>) -> Agreement {
+        let mut agreement = Agreement::new(self.forced(votes), ring, round);
+        // A ring's sequence can be lower than an earlier ring's if a node could not store that one.
+        // The sum also keeps the order among several such rings.
+        if agreement.seq <= self.seq_max {
+            agreement.seq = agreement.seq.saturating_add(self.seq_max);
+        }
+        agreement
+    }
+
     /// The agreement that this node's file gains now, if it was edited by hand and enough members
     /// have it. Only an agreed file is handed to other nodes, so an edit on one node cannot spread.
     fn gained_agreement(&self, ring: RingId, votes: &VoteFacts<'_>) -> Option<Agreement> {
@@ -149,7 +165,7 @@ impl MemberReports {
         }
         let forced = self.forced(votes);
         if self.are_enough(same_text().count(), votes) {
-            return Some(Agreement::new(forced, ring, 0));
+            return Some(self.agreement(ring, 0, votes));
         }
         // The texts differ, but the version and the settings are the same. Such a file gets the
         // lowest rank among agreed files.

@@ -35,7 +35,7 @@ pub struct Agreement {
     /// How often quorum had been forced. A forced ring shares no node with earlier ones, and may
     /// have missed their files.
     pub forced: u32,
-    /// The ring's sequence.
+    /// The ring's sequence, raised above those in its members' agreements.
     pub seq: u64,
     /// Its representative. It breaks the tie if two sides have quorum, as with `two_node`.
     pub rep: u32,

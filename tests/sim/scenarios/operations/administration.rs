@@ -44,6 +44,7 @@ tests! {
     quorum_returns_beside_a_chain_of_removed_machines,
     blank_machines_get_no_file_without_a_voter_that_none_of_them_knows,
     a_fetched_removal_applies_by_force_after_most_of_its_nodes_are_lost,
+    a_change_stays_although_its_ring_has_a_lower_sequence_than_the_last_one,
     a_node_retires_when_the_edit_that_has_added_it_is_taken_back,
     a_node_that_was_added_again_does_not_retire_for_its_earlier_removal,
     a_node_whose_removal_an_edit_has_replaced_does_not_retire,

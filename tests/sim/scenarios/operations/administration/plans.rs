@@ -402,6 +402,27 @@ pub(crate) fn a_fetched_removal_applies_by_force_after_most_of_its_nodes_are_los
     assert!(reloads > 0);
 }
 
+/// Node 1 cannot store the sequence of the ring in which the first change is made, and restarts. Its
+/// next ring, with the outdated node 3, has a lower one. Then node 2 returns with the first change.
+pub(crate) fn a_change_stays_although_its_ring_has_a_lower_sequence_than_the_last_one() {
+    let mut plan = Plan::of(
+        3,
+        &[
+            (0, fault(0, Fault::FullVar, 3_000)),
+            (10, fault(2, Fault::Stop, 5_000)),
+            (1_000, change(0, Change::Token(11))),
+            (1_500, change(0, Change::Token(12))),
+            (2_000, fault(1, Fault::Isolation, 10_000)),
+            (2_010, fault(0, Fault::PowerCut, 2_000)),
+            (9_000, change(0, Change::Tie(Tie::Highest))),
+        ],
+    );
+    // Config sync does not replace node 3's file then, so the last change skips versions there.
+    plan.file.version = 0;
+    let tally = plan_holds(&plan);
+    assert!(tally.of("config set", "applied") >= 3, "{tally}");
+}
+
 fn fetched_removal(lost: &[usize]) -> Plan {
     let mut steps = vec![
         (0, fault(2, Fault::Isolation, 5_000)),
