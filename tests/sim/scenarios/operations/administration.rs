@@ -60,6 +60,7 @@ tests! {
     quorum_returns_once_the_removed_machine_beside_a_needed_node_is_stopped,
     a_removal_that_is_stored_while_the_view_waits_is_followed_by_a_change,
     a_reload_that_favours_absent_nodes_keeps_quorum,
+    a_machine_that_is_set_up_from_a_removed_one_needs_the_present_key,
 }
 
 fn case() -> Case {

@@ -698,6 +698,30 @@ pub(crate) fn nodes_that_were_listed_again_with_a_former_key_return_with_the_pre
     assert_eq!(copied, 1, "{tally}");
 }
 
+/// Node 2 is off while it is removed and the key is rotated. Node 1 then loses its disk, and an edit on
+/// node 2 gives it that machine's file and former key.
+pub(crate) fn a_machine_that_is_set_up_from_a_removed_one_needs_the_present_key() {
+    let edit = HandEdit {
+        change: Change::Add(4),
+        raises_version: true,
+        copies: 0b1_0011,
+        then: Then::Restart,
+    };
+    let tally = holds(
+        4,
+        &[
+            (0, fault(1, Fault::PowerCut, 5000)),
+            (2000, change(0, Change::Remove(1))),
+            (4000, rotate(0)),
+            (10_000, Step::Lose(0)),
+            (12_000, Step::Edit(1, edit)),
+        ],
+    );
+    assert_eq!(tally.of("key rotate", "applied"), 1, "{tally}");
+    let given = tally.of("finished at the end", "a former key replaced");
+    assert_eq!(given, 1, "{tally}");
+}
+
 /// Node 3 is off while it is removed and the key is rotated. It runs again with its old files when it
 /// is added once more, and a partition keeps that command from reporting success.
 pub(crate) fn an_interrupted_join_of_a_machine_with_a_former_key_works_when_it_is_repeated() {

@@ -39,6 +39,8 @@ pub(super) struct Administrator {
     /// The machines that were left out by force before they had been in a ring with quorum. The file
     /// of a join has no rank until then, so a forced change with the same version does not replace it.
     pub(super) unranked: Vec<usize>,
+    /// The machines that got their key by hand from one that may have missed a rotation.
+    pub(super) doubtful_keys: Vec<usize>,
     pub(super) watch: QuorumWatch,
     /// The files that were written by hand on one machine only.
     pub(super) lone_edits: Vec<(usize, ConfigFile)>,
@@ -129,6 +131,7 @@ impl Administrator {
             is_force_unstored: false,
             owes_reload: false,
             unranked: Vec::new(),
+            doubtful_keys: Vec::new(),
             watch: QuorumWatch::default(),
             lone_edits: Vec::new(),
             overwritten: Vec::new(),
@@ -437,6 +440,7 @@ impl Administrator {
         self.may_join[machine] = true;
         self.lost.push(machine);
         self.replaced.retain(|(other, _)| *other != machine);
+        self.doubtful_keys.retain(|other| *other != machine);
         self.world.wipe(machine);
     }
 
@@ -466,6 +470,9 @@ impl Administrator {
         for &new in &blank {
             let key = self.world.machines.all[on].files.key();
             self.world.machines.all[new].files.set_key(&key);
+            if self.may_have_former_key(on) {
+                self.doubtful_keys.push(new);
+            }
             self.write(new, file);
             self.world.boot(new);
             self.owes_reload = true;

@@ -11,8 +11,8 @@
 //! - If a file that was written by hand is not on all nodes yet, or was not reloaded, one file is
 //!   copied to all and reloaded. A file without a version counts as such: no peer replaces it.
 //!   Daemons that this file lacks are stopped, because their files would block the reload. Machines
-//!   that it lists again get the present key. The same goes for a machine that has joined, and has
-//!   missed a forced change with the version of its file.
+//!   that it lists again get the present key, and so do those that were set up from them. A file is
+//!   also copied if a machine has joined, and has missed a forced change with the version of its file.
 //! - A removed machine that has returned is stopped, if it keeps a node outside that no longer
 //!   knows it.
 //! - If lost disks had half of the votes, quorum is forced. That includes the votes of a removal
@@ -210,7 +210,7 @@ impl Administrator {
             |file: ConfigFile| file.version == 0 || self.made[usize::from(file.serial)].is_by_hand;
         // An edit that lists a machine again must bring it the key that it has missed.
         let lacks_key = |it: &usize| {
-            self.is_ready(*it) && self.was_unlisted(*it) && self.has_unknown_key(*it, on)
+            self.is_ready(*it) && self.may_have_former_key(*it) && self.has_unknown_key(*it, on)
         };
         let has_missed_force = |it: &usize| {
             let differs = |own: ConfigFile| {
@@ -242,11 +242,15 @@ impl Administrator {
         let file = self.make(file, true);
         let key = self.present_key(on);
         for machine in file.listed() {
-            let was_unlisted = self.was_unlisted(machine);
             if self.file(machine).is_some() {
                 self.write(machine, file);
-                if was_unlisted {
-                    self.world.machines.all[machine].files.set_key(&key);
+                if self.may_have_former_key(machine) {
+                    let files = &mut self.world.machines.all[machine].files;
+                    if files.key().0 != key.0 {
+                        self.tally
+                            .count("finished at the end", "a former key replaced");
+                    }
+                    files.set_key(&key);
                 }
             }
         }
@@ -283,9 +287,11 @@ impl Administrator {
         }
     }
 
-    /// While a machine was not listed, the key may have changed without it.
-    fn was_unlisted(&self, machine: usize) -> bool {
+    /// While a machine was not listed, the key may have changed without it. The same goes for a
+    /// machine that was set up from such a one.
+    pub(super) fn may_have_former_key(&self, machine: usize) -> bool {
         self.made.iter().any(|made| !made.file.lists(machine))
+            || self.doubtful_keys.contains(&machine)
     }
 
     /// The key of this machine, unless it is no voter, and a voter that was always listed has
@@ -293,7 +299,8 @@ impl Administrator {
     fn present_key(&mut self, on: usize) -> ClusterKey {
         let key_of = |machine: usize| self.world.machines.all[machine].files.key();
         let (own, voters) = (key_of(on), self.voters(on));
-        let is_reliable = |voter: &usize| self.is_ready(*voter) && !self.was_unlisted(*voter);
+        let is_reliable =
+            |voter: &usize| self.is_ready(*voter) && !self.may_have_former_key(*voter);
         match voters.iter().copied().find(is_reliable).map(key_of) {
             Some(key) if !voters.contains(&on) && key.0 != own.0 => {
                 self.tally
