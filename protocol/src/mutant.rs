@@ -55,6 +55,8 @@ mutants! {
     DuplicateTokenCounts,
     /// Any member raises the token's aru to its own, even if another member lowered it.
     AruRaisedByOthers,
+    /// A member that has lowered the token's aru raises it again while it holds the token.
+    AruRaisedInTheSameVisit,
     /// Frames are freed as soon as this node has delivered them, although other members may still
     /// miss them.
     FreedWhenDelivered,

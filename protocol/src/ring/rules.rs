@@ -47,6 +47,17 @@ pub(super) fn may_set_aru(token: &Token, me: NodeId, held: Seq) -> bool {
     held < token.aru || token.aru_setter.is_none_or(|setter| setter == me)
 }
 
+/// A member that has lowered `aru` raises it only after a rotation, and not while it holds the token:
+/// it may have taken the place of an earlier member that still lacks a later frame.
+///
+/// Broken by: AruRaisedInTheSameVisit.
+pub(super) fn may_set_aru_again(token: &Token) -> bool {
+    if mutant!(AruRaisedInTheSameVisit) {
+        return true;
+    }
+    token.aru_setter.is_none()
+}
+
 /// A frame is freed when it is both delivered here and stable: until then another member may
 /// request it.
 ///

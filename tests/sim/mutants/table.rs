@@ -201,6 +201,7 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::AbortedRoundCounts => scenario!(what_was_queued_for_an_abandoned_barrier_does_not_count),
         M::AnyPieceContinues => scenario!(a_piece_of_another_message_ends_none),
         M::EveryJoinAnswered => random(&[6]),
+        M::AruRaisedInTheSameVisit => scenario!(catching_up_with_a_held_token_hides_no_gap),
         M::LoweredAruIgnored => scenario!(what_was_lowered_since_counts),
         M::TokenFromAnyMember => scenario!(a_token_skips_no_member),
         M::AckFromAnyMember => scenario!(only_the_next_member_can_stop_the_repair_of_a_token),

@@ -280,7 +280,9 @@ impl Operational {
         let fresh = self.sequence(common, token, fresh_max, urgent_max);
         self.flow
             .update_token(token, sent + fresh, self::backlog(common, limits));
-        update_aru(common, token);
+        if rules::may_set_aru_again(token) {
+            update_aru(common, token);
+        }
     }
 
     /// Sequences waiting messages, up to this weight and within the congestion window. Urgent ones

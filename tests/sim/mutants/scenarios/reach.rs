@@ -264,3 +264,44 @@ pub(crate) fn what_was_lowered_since_counts() {
     assert_eq!(delivered, [None, None], "3 does not have it");
     rings.finish();
 }
+
+/// Node 2 lacks a safe frame, and lowers the aru. Node 3 lacks the frame before, and lowers it further.
+/// It holds the token for its client's answer, and gets that frame meanwhile.
+pub(crate) fn catching_up_with_a_held_token_hides_no_gap() {
+    let (hop, micros) = (ms(2) + HOP, Duration::from_micros);
+    let mut rings = Rings::formed(&Case::exact(3));
+    let last = |rings: &Rings| *rings.monitor.visits.last().expect("the token has moved");
+    rings.fault(move |_| Fate::Late(hop - HOP));
+    // The members measure the longer rotation.
+    for node in [1, 2, 3].repeat(10) {
+        rings.send(node, 100, Guarantee::Agreed);
+        rings.run_until_delivered(ms(1000));
+    }
+    let first = last(&rings).seq;
+    let (late, lost) = (Seq(first + 2), Seq(first + 3));
+    rings.fault(move |passing| match passing.frame {
+        Frame::Regular(it) if (passing.to, it.head.seq) == (2, lost) => Fate::Lose,
+        Frame::Regular(it) if (passing.to, it.head.seq) == (3, late) => {
+            Fate::Late(2 * hop - HOP + micros(100))
+        }
+        _ => Fate::Late(hop - HOP),
+    });
+    let pass_from = |rings: &mut Rings, node: u32, seq: u64| {
+        let waits = |rings: &Rings| last(rings).node != node || last(rings).seq < seq;
+        rings.run_while(ms(1000), waits).expect("the token moves");
+        last(rings)
+    };
+    rings.send(3, 100, Guarantee::Agreed);
+    pass_from(&mut rings, 3, first + 1);
+    rings.send(1, 100, Guarantee::Agreed);
+    let message = rings.send(1, 100, Guarantee::Safe);
+    assert_eq!(pass_from(&mut rings, 2, lost.0).aru, late.0);
+    rings.run_for(hop + micros(200));
+    assert_eq!(last(&rings).node, 2, "3 holds the token");
+    rings.send(3, 100, Guarantee::Agreed);
+    assert_eq!(pass_from(&mut rings, 3, lost.0).fresh, 1);
+    rings.run_for(ms(100));
+    let delivered = [1, 3].map(|node| rings.monitor.delivered_at(node, message));
+    assert_eq!(delivered, [None, None], "2 does not have it");
+    rings.finish();
+}
