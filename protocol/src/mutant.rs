@@ -98,6 +98,8 @@ mutants! {
     EveryJoinAnswered,
     /// A large cluster repeats its frames as quickly as a small one.
     PacingIgnored,
+    /// In a stall of a large cluster, the pause before the next ping counts as silence of the peer.
+    PauseBetweenPingsCounts,
     /// A large ring gives up a token that is still moving.
     SlowTokenLost,
     /// Nodes that are known to be down are waited for.

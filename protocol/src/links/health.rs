@@ -253,7 +253,17 @@ impl Health {
         let (Some(stall), Some(_)) = (limits.stall, self.waits.echo) else {
             return None;
         };
-        let deadline = stall.counts_from(self.echoed.issued()) + stall.hold + limits.silence;
+        // In a large cluster, this node pauses after an answer. That is no silence of the peer.
+        let mut present = self.echoed.issued();
+        if limits.pacing.is_large()
+            && let Some(ping) = self.missed
+        {
+            present = present.max(ping.challenge.issued() - limits.heartbeat);
+        }
+        if mutant!(PauseBetweenPingsCounts) {
+            present = self.echoed.issued();
+        }
+        let deadline = stall.counts_from(present) + stall.hold + limits.silence;
         let after_pause = limits.end_of_wait_after_pause();
         // This only chooses the reported cause. A peer that was heard shortly before the deadline
         // is running, but does not get this node's pings.

@@ -56,6 +56,7 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::LongLeaseKept => scenario!(a_long_lease_ends_when_the_members_assume_a_short_one),
         M::StrangersBridgeLease => scenario!(only_companions_renew_a_lease_in_the_sync),
         M::PacingIgnored => scenario!(slow_hosts_start_together),
+        M::PauseBetweenPingsCounts => scenario!(a_dead_member_ends_no_link_between_the_others),
         M::SlowTokenLost => scenario!(a_rotation_outlasts_the_token_timeout),
         M::GrantWhenAgreed => vec![Probe::Scenario {
             name: "a release that only a minority hears",

@@ -39,6 +39,11 @@ fn slow_hosts_that_start_together_form_one_ring() {
 }
 
 #[test]
+fn a_large_ring_keeps_its_other_links_while_it_waits_for_a_dead_member() {
+    plans::a_dead_member_ends_no_link_between_the_others();
+}
+
+#[test]
 fn a_token_that_moves_too_slowly_for_its_timeout_ends_no_ring() {
     plans::a_rotation_outlasts_the_token_timeout();
 }

@@ -7,7 +7,7 @@ use sim::{
     network::Quality,
     seed,
     world::{
-        HostCosts, Options, Seed, World,
+        HostCosts, Options, Seed, Timing, World,
         matrix::{Case, Matrix},
     },
 };
@@ -90,6 +90,34 @@ pub(crate) fn slow_hosts_start_together() {
     sizes(seed!(), &[48]).play(|case| {
         let mut world = cluster(case, 32);
         step(&mut world, &[], case.names(), World::start_all);
+    });
+}
+
+/// While they wait for a dead member, all others ping each other, with long pauses.
+pub(crate) fn a_dead_member_ends_no_link_between_the_others() {
+    sizes(seed!(), &[64]).play(|case| {
+        let mut world = case.daemons(Options {
+            closed_ports: false,
+            ..Options::default()
+        });
+        // The default of fast detection for this size.
+        world.options.timing = Timing::for_token(Duration::from_millis(2240));
+        world.start_all();
+        world.run_until_operational();
+        world.run_for(Duration::from_secs(10));
+        world.quality(Quality {
+            loss: 20,
+            ..Quality::default()
+        });
+        let (dead, rest) = case.names().split_last().expect("many");
+        world.crash(dead);
+        world.run_until_rings(&[rest], STEP_MAX);
+        let paths = rest.iter().flat_map(|a| rest.iter().map(move |b| (a, b)));
+        let links = paths
+            .filter(|(from, to)| from != to)
+            .flat_map(|(from, to)| world.link_status(from, to));
+        assert_eq!(links.filter(|link| link.traffic.downs > 0).count(), 0);
+        world.check_invariants();
     });
 }
 
