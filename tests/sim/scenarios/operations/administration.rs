@@ -61,6 +61,7 @@ tests! {
     a_removal_that_is_stored_while_the_view_waits_is_followed_by_a_change,
     a_reload_that_favours_absent_nodes_keeps_quorum,
     a_machine_that_is_set_up_from_a_removed_one_needs_the_present_key,
+    the_key_of_the_only_voter_stays_when_an_edit_lists_the_others_again,
 }
 
 fn case() -> Case {

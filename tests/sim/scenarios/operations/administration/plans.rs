@@ -698,6 +698,34 @@ pub(crate) fn nodes_that_were_listed_again_with_a_former_key_return_with_the_pre
     assert_eq!(copied, 1, "{tally}");
 }
 
+/// Node 2 becomes the only voter by an edit, and rotates the key while node 1 is cut off. A refused change
+/// has left it out, too. An edit on node 1 then lists both again, and a third node.
+pub(crate) fn the_key_of_the_only_voter_stays_when_an_edit_lists_the_others_again() {
+    let edit = |on, change, copies| {
+        let edit = HandEdit {
+            change,
+            raises_version: true,
+            copies,
+            then: Then::Restart,
+        };
+        Step::Edit(on, edit)
+    };
+    let tally = holds(
+        2,
+        &[
+            (0, edit(1, Change::Remove(0), 0)),
+            (2000, fault(0, Fault::Isolation, 7000)),
+            (5000, change(0, Change::Remove(1))),
+            (7000, rotate(1)),
+            (10_000, edit(0, Change::Add(3), u8::MAX)),
+        ],
+    );
+    assert_eq!(tally.of("node remove (absent)", "refused"), 1, "{tally}");
+    assert_eq!(tally.of("key rotate", "applied"), 1, "{tally}");
+    let given = tally.of("finished at the end", "a former key replaced");
+    assert_eq!(given, 2, "{tally}");
+}
+
 /// Node 2 is off while it is removed and the key is rotated. Node 1 then loses its disk, and an edit on
 /// node 2 gives it that machine's file and former key.
 pub(crate) fn a_machine_that_is_set_up_from_a_removed_one_needs_the_present_key() {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use api::ErrorKind;
-use protocol::{Instant, RingId};
+use protocol::{Instant, RingId, crypto::Fingerprint};
 use services::executive::CommandId;
 
 use super::{Change, Command, ForceBy, HandEdit, Plan, Step, Tally, Then, checks::QuorumWatch};
@@ -538,6 +538,16 @@ impl Administrator {
     /// A file's serial, and those of the files that it descends from.
     pub(super) fn line(&self, serial: u8) -> impl Iterator<Item = u8> {
         std::iter::successors(Some(serial), |it| self.made[usize::from(*it)].parent)
+    }
+
+    /// The key in a machine's file, and those that it descends from.
+    pub(super) fn key_line(&self, machine: usize) -> impl Iterator<Item = Fingerprint> {
+        let machines = &self.world.machines;
+        let key = files::fingerprint(&machines.all[machine].files.key());
+        std::iter::successors(Some(key), |key| {
+            let rotation = machines.drawn.values().find(|(_, new)| new == key);
+            rotation.map(|(old, _)| *old)
+        })
     }
 
     /// Forces quorum, with the care that the manual demands: all other machines are switched off

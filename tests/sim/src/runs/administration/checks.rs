@@ -208,16 +208,7 @@ impl Administrator {
             return;
         };
         let machines = &self.world.machines;
-        let last_key = &machines.all[leader].files.key();
-        let earlier = |key: &Fingerprint| {
-            machines
-                .drawn
-                .values()
-                .find(|(_, new)| new == key)
-                .map(|(old, _)| *old)
-        };
-        let keys: Vec<_> =
-            std::iter::successors(Some(files::fingerprint(last_key)), earlier).collect();
+        let keys = Vec::from_iter(self.key_line(leader));
         let mut wrong = Vec::new();
         for (
             number,

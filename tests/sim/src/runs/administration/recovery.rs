@@ -294,21 +294,19 @@ impl Administrator {
             || self.doubtful_keys.contains(&machine)
     }
 
-    /// The key of this machine, unless it is no voter, and a voter that was always listed has
-    /// another.
+    /// Of the keys of this machine and of its running voters, the one that most rotations have led
+    /// to. Among equals, a voter's wins, and then this machine's.
     fn present_key(&mut self, on: usize) -> ClusterKey {
         let key_of = |machine: usize| self.world.machines.all[machine].files.key();
-        let (own, voters) = (key_of(on), self.voters(on));
-        let is_reliable =
-            |voter: &usize| self.is_ready(*voter) && !self.may_have_former_key(*voter);
-        match voters.iter().copied().find(is_reliable).map(key_of) {
-            Some(key) if !voters.contains(&on) && key.0 != own.0 => {
-                self.tally
-                    .count("finished at the end", "the key of a voter copied");
-                key
-            }
-            _ => own,
+        let voters = self.voters(on);
+        let rank = |it: &usize| (self.key_line(*it).count(), voters.contains(it), *it == on);
+        let running = voters.iter().copied().filter(|it| self.is_ready(*it));
+        let key = key_of(running.chain([on]).max_by_key(rank).unwrap_or(on));
+        if key.0 != key_of(on).0 {
+            self.tally
+                .count("finished at the end", "the key of a voter copied");
         }
+        key
     }
 
     /// A member that has a file on its disk that it does not use.
