@@ -12,6 +12,7 @@ use super::{FREEZE_PMXCFS, MACHINES, THAW_PMXCFS, idle_cluster};
 pub(super) fn tests() -> Vec<Test> {
     system_tests![
         [MACHINES] the_daemon_neither_sees_nor_needs_the_cluster_file_system,
+        [MACHINES] the_daemon_starts_while_the_cluster_file_system_is_unmounted,
         [MACHINES] a_node_without_its_address_is_forced_and_its_file_repaired,
     ]
 }
@@ -35,6 +36,43 @@ fn the_daemon_neither_sees_nor_needs_the_cluster_file_system() {
     bed.run(1, "systemctl reset-failed && systemctl restart corosync");
     bed.run(1, &format!("{THAW_PMXCFS} && {IS_HIDDEN}"));
     bed.recover();
+}
+
+/// pmxcfs unmounts `/etc/pve` when it stops, and when it starts after a crash. systemd makes the unit's
+/// mounts in the order of their paths, so one whose source hangs stops it at a chosen point.
+fn the_daemon_starts_while_the_cluster_file_system_is_unmounted() {
+    let mut bed = Testbed::start(Setup::new(1));
+    bed.mark_faulty(1);
+    for point in ["/dev/a", "/etc/a", "/etc/pve/a", "/var/a"] {
+        start_during(&mut bed, point, UNMOUNT);
+        start_during(&mut bed, point, &format!("{UNMOUNT} && {MOUNT_ANOTHER}"));
+    }
+    bed.recover();
+}
+
+/// Starts the daemon, and runs a script when systemd is about to mount something at this path.
+fn start_during(bed: &mut Testbed, point: &str, script: &str) {
+    let pause = format!("BindReadOnlyPaths=-/etc/pve/missing:{point}");
+    let start = format!(
+        r"systemctl stop corosync && mkdir -p {DROP_INS} &&
+          printf '%s\n' [Service] ExecStartPre= {pause} >{DROP_INS}/pause.conf &&
+          systemctl daemon-reload && systemctl reset-failed &&
+          {FREEZE_PMXCFS} && systemctl start --no-block corosync"
+    );
+    bed.run(1, &start);
+    bed.await_condition(1, WAITS_FOR_FUSE);
+    bed.run(1, &format!("{script} && {THAW_PMXCFS}"));
+    bed.await_condition(1, "[ $(systemctl is-active corosync) != activating ]");
+    bed.run(1, &format!("systemctl status corosync && {IS_HIDDEN}"));
+
+    bed.run(1, &format!("systemctl stop pve-cluster; {UNMOUNT} || true"));
+    // FUSE refuses a directory that is not empty.
+    bed.run(
+        1,
+        "! ls -A /etc/pve | grep . && systemctl start pve-cluster",
+    );
+    bed.await_condition(1, "test -d /etc/pve/priv");
+    bed.run(1, IS_HIDDEN);
 }
 
 /// A new router has given both nodes other addresses.
@@ -64,3 +102,13 @@ fn a_node_without_its_address_is_forced_and_its_file_repaired() {
 
 const IS_HIDDEN: &str = "cd /proc/$(systemctl show --property=MainPID --value corosync)/root/etc &&
     test -e corosync/authkey && ! test -e pve/priv && ! test -e pve/corosync.conf";
+
+const WAITS_FOR_FUSE: &str = "grep -E 'fuse|request_wait' \
+    /proc/$(systemctl show --property=MainPID --value corosync)/wchan";
+
+const DROP_INS: &str = "/run/systemd/system/corosync.service.d";
+
+const UNMOUNT: &str = "umount --lazy --no-canonicalize /etc/pve";
+
+/// It stands for the next pmxcfs, which cannot start beside the frozen one.
+const MOUNT_ANOTHER: &str = "mount -t tmpfs next /etc/pve && mkdir /etc/pve/priv";
