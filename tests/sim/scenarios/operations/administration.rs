@@ -62,6 +62,7 @@ tests! {
     a_reload_that_favours_absent_nodes_keeps_quorum,
     a_machine_that_is_set_up_from_a_removed_one_needs_the_present_key,
     the_key_of_the_only_voter_stays_when_an_edit_lists_the_others_again,
+    a_node_that_a_file_without_a_version_lists_again_has_to_join,
 }
 
 fn case() -> Case {

@@ -726,6 +726,27 @@ pub(crate) fn the_key_of_the_only_voter_stays_when_an_edit_lists_the_others_agai
     assert_eq!(given, 2, "{tally}");
 }
 
+/// Node 2 misses the removal of node 1, and its file has no version, so it keeps that. It then goes on
+/// alone as the tie breaker, and a change of its file lists node 1 again.
+pub(crate) fn a_node_that_a_file_without_a_version_lists_again_has_to_join() {
+    let mut plan = Plan::of(
+        3,
+        &[
+            (0, fault(1, Fault::Isolation, 12_000)),
+            (7000, change(0, Change::Remove(0))),
+            (16_000, fault(2, Fault::PowerCut, 4000)),
+            (19_000, change(1, Change::Remove(2))),
+        ],
+    );
+    plan.file.version = 0;
+    plan.file.tie = Tie::Lowest;
+    plan.file.last_man_standing = true;
+    let tally = plan_holds(&plan);
+    assert_eq!(tally.of("node remove (running)", "applied"), 1, "{tally}");
+    assert_eq!(tally.of("node remove (absent)", "applied"), 1, "{tally}");
+    assert_eq!(tally.of("finished at the end", "a join"), 1, "{tally}");
+}
+
 /// Node 2 is off while it is removed and the key is rotated. Node 1 then loses its disk, and an edit on
 /// node 2 gives it that machine's file and former key.
 pub(crate) fn a_machine_that_is_set_up_from_a_removed_one_needs_the_present_key() {

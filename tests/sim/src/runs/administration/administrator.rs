@@ -296,6 +296,9 @@ impl Administrator {
         self.running(on)
             .filter(|running| running.version <= file.version)?;
         joiner.inspect(|joiner| self.may_join[*joiner] = true);
+        if force || self.is_quorate(on) {
+            self.overwrite_missed_changes(on, file);
+        }
         let file = self.make(
             ConfigFile {
                 version: file.version + 1,
@@ -311,6 +314,25 @@ impl Administrator {
             Some((file, joiner)),
         );
         Some(())
+    }
+
+    /// A file without a version does not catch up, as the guarantee says. If all members have such a
+    /// file, its change to this one undoes those that they have missed, including removals. A majority
+    /// of that file cannot have missed a change that has succeeded.
+    fn overwrite_missed_changes(&mut self, on: usize, file: ConfigFile) {
+        let members = self.members(on);
+        let may_be_outdated = |own: ConfigFile| own.version == 0 && !own.is_majority(&members);
+        let mut files = members.iter().map(|it| self.file(*it));
+        if !files.all(|own| own.is_some_and(may_be_outdated)) {
+            return;
+        }
+        let is_over = |it: &&Issued| matches!(it.report, Some(Report::Applied | Report::Unknown));
+        for missed in self.issued.iter().filter(is_over).filter_map(|it| it.file) {
+            self.overwritten.push(missed.serial);
+            for machine in file.listed().filter(|it| !missed.lists(*it)) {
+                self.may_join[machine] = true;
+            }
+        }
     }
 
     fn issue(
