@@ -363,6 +363,10 @@ mutants! {
     MinorityStoresWrites,
     /// A sender gets its safe message back before the others know that it is stable.
     OwnSafeMessageFirst,
+    /// pmxcfs gets its write back while another member still holds it behind one of its own.
+    WriteNeedsNoReceipt,
+    /// The ring goes on beyond the queue of a member that waits for receipts.
+    ReceiptsLagWithoutLimit,
     /// A hung pmxcfs is never disconnected.
     HungPmxcfsStays,
     /// A slow pmxcfs stays for as long as it reads writes from before the change of its group.

@@ -53,7 +53,7 @@ pub use self::{
     common::Visits,
     flow::pacing::BATCH_INTERVAL,
     membership::damping::DampedNode,
-    output::{Configuration, Delivery, Guarantee, Output},
+    output::{Assurance, Configuration, Delivery, Guarantee, Output},
     roll_call::RollCallPromise,
     settings::{Boot, RingSettings},
     stats::{FrameCounts, RingStats},
@@ -79,8 +79,9 @@ const LEAVE_COPIES: u32 = 3;
 /// After each `handle_*`, `multicast`, `release_clients` or `leave`, call
 /// [`poll_output`](Self::poll_output) until it returns `None`, carrying out each output before
 /// asking for the next: a [`Configuration`] has a position among the deliveries, and a token goes
-/// out before the deliveries it allows. Then sleep until [`poll_timeout`](Self::poll_timeout).
-/// `now` never goes backwards. A call that returns an error has changed nothing.
+/// out before the deliveries it allows, but after those for which it has receipts. Then sleep until
+/// [`poll_timeout`](Self::poll_timeout). `now` never goes backwards. A call that returns an error has
+/// changed nothing.
 #[derive(Debug)]
 pub struct Ring {
     common: Common,
@@ -367,14 +368,14 @@ impl Ring {
         now: Instant,
         class: Class,
         client: u64,
-        guarantee: Guarantee,
+        assurance: impl Into<Assurance>,
         head: Bytes,
         body: Bytes,
     ) -> Result<(), QueueFull> {
         self.common.now = now;
         self.common
             .packer
-            .push(class, client, guarantee, head, body)?;
+            .push(class, client, assurance, head, body)?;
         self.on_sendable();
         Ok(())
     }

@@ -22,7 +22,7 @@ impl Versions {
     /// The versions of this release.
     pub const OURS: Self = Self {
         oldest: 2,
-        newest: 2,
+        newest: 3,
     };
 
     /// Whether both have a version in common. If this holds for every pair of members of a ring,

@@ -23,8 +23,8 @@ use std::time::Duration;
 
 use api::NodeState;
 use bytes::Bytes;
-use ipc::message::{ClientId, CsError, Request, cfg, votequorum};
-use protocol::{Instant, Member, NodeId};
+use ipc::message::{ClientId, CsError, Request, cfg, cpg, votequorum};
+use protocol::{Instant, Member, NodeId, ring::Assurance};
 use votes::{VoteState, lease::RingWatch};
 
 use self::{fencing::Fencing, pmxcfs::Pmxcfs};
@@ -124,18 +124,17 @@ impl Applications {
         }
     }
 
-    /// Looks at a request before its service does, and may raise its delivery guarantee.
+    /// The least assurance for the message in a request, whatever the client has asked for.
+    pub(crate) fn assurance(&self, client: ClientId, request: &cpg::Request) -> Assurance {
+        self.pmxcfs.assurance(client, request)
+    }
+
+    /// Looks at a request before its service does.
     ///
     /// # Errors
     /// The client gets this reply instead.
-    pub(crate) fn screen(
-        &self,
-        client: ClientId,
-        request: &mut Request,
-        node: &NodeFacts<'_>,
-    ) -> Result<(), CsError> {
+    pub(crate) fn screen(&self, request: &Request, node: &NodeFacts<'_>) -> Result<(), CsError> {
         match request {
-            Request::Cpg(request) => self.pmxcfs.strengthen(client, request),
             // sbd would take an answer to this query for a sign of life.
             Request::Votequorum(votequorum::Request::GetInfo { .. })
                 if self.fencing.must_not_reassure_sbd(node.now) =>

@@ -34,7 +34,7 @@ use ipc::message::{
 };
 use protocol::{
     NodeId, mutant,
-    ring::{Class, Delivery, Guarantee},
+    ring::{Assurance, Class, Delivery, Guarantee},
 };
 use tracing::{debug, info, trace, warn};
 
@@ -201,8 +201,14 @@ impl Cpg {
     }
 
     /// Handles a client's request. A request of a client that is not connected to cpg is dropped
-    /// without a reply.
-    pub(crate) fn handle_request(&mut self, client: ClientId, request: Request, out: &mut Outbox) {
+    /// without a reply. A message gets the `least` assurance, or more if the client asks for that.
+    pub(crate) fn handle_request(
+        &mut self,
+        client: ClientId,
+        request: Request,
+        least: Assurance,
+        out: &mut Outbox,
+    ) {
         if !self.connections.contains_key(&client) {
             trace!(
                 client = client.0,
@@ -210,6 +216,7 @@ impl Cpg {
             );
             return;
         }
+        let assurance = |guarantee| least.at_least(guarantee_of(guarantee));
         let reply = match request {
             Request::Join { group, pid, flags } => {
                 Reply::Join(self.join(client, group, pid, flags, out))
@@ -217,11 +224,11 @@ impl Cpg {
             Request::Leave { .. } => Reply::Leave(self.leave(client, out)),
             Request::Multicast { guarantee, message } => {
                 // This request has no reply. A message of a client without a group is dropped.
-                let _ = self.multicast(client, guarantee, message, out);
+                let _ = self.multicast(client, assurance(guarantee), message, out);
                 return;
             }
             Request::ZeroCopyExecute { guarantee, message } => {
-                Reply::ZeroCopyExecute(self.multicast(client, guarantee, message, out))
+                Reply::ZeroCopyExecute(self.multicast(client, assurance(guarantee), message, out))
             }
             Request::PartialMulticast {
                 guarantee,
@@ -229,7 +236,8 @@ impl Cpg {
                 kind,
                 fragment,
             } => {
-                match self.partial(client, guarantee, message_bytes, kind, fragment, out) {
+                let assurance = assurance(guarantee);
+                match self.partial(client, assurance, message_bytes, kind, fragment, out) {
                     // `on_fragment` replies, when it is known whether the members get the message.
                     CsError::Ok if kind == Some(Fragment::Last) => return,
                     result => Reply::PartialMulticast(result),
@@ -528,7 +536,7 @@ impl Cpg {
     fn multicast(
         &mut self,
         client: ClientId,
-        guarantee: u32,
+        assurance: Assurance,
         message: Bytes,
         out: &mut Outbox,
     ) -> CsError {
@@ -541,7 +549,7 @@ impl Cpg {
         };
         self.send(
             membership,
-            guarantee_of(guarantee),
+            assurance,
             Some(client),
             CpgContent::Message(message),
             out,
@@ -554,7 +562,7 @@ impl Cpg {
     fn partial(
         &mut self,
         client: ClientId,
-        guarantee: u32,
+        assurance: Assurance,
         message_bytes: u32,
         kind: Option<Fragment>,
         payload: Bytes,
@@ -588,13 +596,7 @@ impl Cpg {
             message_bytes,
             payload,
         };
-        self.send(
-            membership,
-            guarantee_of(guarantee),
-            Some(client),
-            content,
-            out,
-        );
+        self.send(membership, assurance, Some(client), content, out);
         CsError::Ok
     }
 
@@ -675,7 +677,7 @@ impl Cpg {
     fn send(
         &mut self,
         membership: &Membership,
-        guarantee: Guarantee,
+        assurance: Assurance,
         origin: Option<ClientId>,
         content: CpgContent,
         out: &mut Outbox,
@@ -690,7 +692,7 @@ impl Cpg {
         let process = Some(membership.pid);
         out.send(OrderedMessage {
             class,
-            guarantee,
+            assurance,
             origin,
             process,
             head,
@@ -700,7 +702,7 @@ impl Cpg {
 
     /// Sends a join or a leave.
     fn send_control(&mut self, membership: &Membership, content: CpgContent, out: &mut Outbox) {
-        self.send(membership, Guarantee::Agreed, None, content, out);
+        self.send(membership, Guarantee::Agreed.into(), None, content, out);
     }
 }
 
@@ -886,7 +888,7 @@ impl SyncedRing {
 }
 
 /// `CPG_TYPE_SAFE`.
-pub(crate) const TYPE_SAFE: u32 = 3;
+const TYPE_SAFE: u32 = 3;
 
 /// Converts corosync's number: 0 unordered, 1 fifo, 2 agreed, 3 safe. Unordered and fifo messages
 /// are sent as agreed.

@@ -21,7 +21,7 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use self::fair::FairQueue;
 use crate::{
-    guarantee::Guarantee,
+    guarantee::{Assurance, Guarantee},
     mutant,
     wire::{Entry, FRAGMENT_HEAD_BYTES, Fragment, Lane, WHOLE_HEAD_BYTES},
 };
@@ -111,7 +111,7 @@ impl Queue {
 struct Queued {
     head: Bytes,
     body: Bytes,
-    guarantee: Guarantee,
+    assurance: Assurance,
 }
 
 impl Queued {
@@ -139,6 +139,8 @@ pub struct Packed {
     pub count: u16,
     /// The strongest guarantee among the entries.
     pub guarantee: Guarantee,
+    /// One of the entries completes a message that [needs a receipt](Assurance::needs_receipt).
+    pub needs_receipt: bool,
 }
 
 impl Packer {
@@ -167,14 +169,14 @@ impl Packer {
         &mut self,
         class: Class,
         client: u64,
-        guarantee: Guarantee,
+        assurance: impl Into<Assurance>,
         head: Bytes,
         body: Bytes,
     ) -> Result<(), QueueFull> {
         let message = Queued {
             head,
             body,
-            guarantee,
+            assurance: assurance.into(),
         };
         let bytes = message.len();
         let queued = self.queued_bytes();
@@ -259,7 +261,7 @@ impl Packer {
                 .expect("next_class names a queue that is not empty");
             // A frame with a safe message is delivered only when it is stable. Agreed messages
             // before it must not wait for that.
-            if packed.is_some_and(|packed| packed.guarantee < message.guarantee) {
+            if packed.is_some_and(|packed| packed.guarantee < message.assurance.guarantee) {
                 break;
             }
             let offset = queue.offset;
@@ -268,7 +270,7 @@ impl Packer {
                 Entry::encode_head(out, None, bytes_u16(left));
                 message.copy(0, left, out);
                 room -= WHOLE_HEAD_BYTES + left;
-                Packed::add(&mut packed, message.guarantee);
+                Packed::add(&mut packed, message.assurance, true);
                 self.advance(class, left);
                 continue;
             }
@@ -296,7 +298,7 @@ impl Packer {
             Entry::encode_head(out, Some(fragment), bytes_u16(piece));
             message.copy(offset, piece, out);
             room -= FRAGMENT_HEAD_BYTES + piece;
-            Packed::add(&mut packed, message.guarantee);
+            Packed::add(&mut packed, message.assurance, piece == left);
             self.advance(class, piece);
         }
         packed
@@ -335,13 +337,15 @@ impl Packer {
 }
 
 impl Packed {
-    fn add(packed: &mut Option<Self>, guarantee: Guarantee) {
+    fn add(packed: &mut Option<Self>, assurance: Assurance, is_complete: bool) {
         let packed = packed.get_or_insert(Self {
             count: 0,
-            guarantee,
+            guarantee: Guarantee::Agreed,
+            needs_receipt: false,
         });
         packed.count += 1;
-        packed.guarantee = packed.guarantee.max(guarantee);
+        packed.guarantee = packed.guarantee.max(assurance.guarantee);
+        packed.needs_receipt |= is_complete && assurance.needs_receipt;
     }
 }
 
@@ -417,14 +421,16 @@ mod tests {
             packer.fill(&mut out, 700),
             Some(Packed {
                 count: 1,
-                guarantee: Guarantee::Agreed
+                guarantee: Guarantee::Agreed,
+                needs_receipt: false
             })
         );
         assert_eq!(
             packer.fill(&mut out, 700),
             Some(Packed {
                 count: 1,
-                guarantee: Guarantee::Safe
+                guarantee: Guarantee::Safe,
+                needs_receipt: false
             })
         );
         assert_eq!(packer.fill(&mut out, 700), None);
@@ -444,17 +450,34 @@ mod tests {
             packer.fill(&mut out, 700),
             Some(Packed {
                 count: 2,
-                guarantee: agreed
+                guarantee: agreed,
+                needs_receipt: false
             })
         );
         assert_eq!(
             packer.fill(&mut out, 700),
             Some(Packed {
                 count: 3,
-                guarantee: safe
+                guarantee: safe,
+                needs_receipt: false
             }),
             "what follows waits"
         );
+    }
+
+    #[test]
+    fn only_the_last_fragment_of_a_message_needs_its_receipt() {
+        let mut packer = packer();
+        let assurance = Assurance {
+            guarantee: Guarantee::Agreed,
+            needs_receipt: true,
+        };
+        packer
+            .push(Class::Client, 0, assurance, message(1600), Bytes::new())
+            .unwrap();
+        let frames = std::iter::from_fn(|| packer.fill(&mut BytesMut::new(), 700));
+        let needs = Vec::from_iter(frames.map(|packed| packed.needs_receipt));
+        assert_eq!(needs, [false, false, true]);
     }
 
     #[test]
@@ -492,7 +515,10 @@ mod tests {
     /// The messages that a receiver gets from the next frame, as first byte and length of each.
     fn received(packer: &mut Packer, assembler: &mut Assembler) -> Vec<(u8, usize)> {
         let mut out = BytesMut::new();
-        let Some(Packed { count, guarantee }) = packer.fill(&mut out, 700) else {
+        let Some(Packed {
+            count, guarantee, ..
+        }) = packer.fill(&mut out, 700)
+        else {
             return Vec::new();
         };
         let sender = NodeId::new(1).unwrap();

@@ -329,6 +329,9 @@ impl Common {
         head.guarantee = packed.guarantee;
         head.count = packed.count;
         head.rewrite(out);
+        if packed.needs_receipt {
+            self.installed.expect_receipt(seq);
+        }
         if self.packer.has_sendable() {
             out.put_bytes(0, padding(out.len(), before.min(frame_bytes)));
         }
@@ -494,6 +497,9 @@ impl Common {
             }
             let is_own = slot.head.sender == self.me.node;
             if is_own && !rules::may_return_to_sender(guarantee, seq, stable, known_stable) {
+                return;
+            }
+            if self.installed.receipts.is_awaited(seq) {
                 return;
             }
             self.deliver(seq);

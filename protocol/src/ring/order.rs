@@ -3,5 +3,6 @@
 
 pub(super) mod installed;
 pub(super) mod parts;
+pub(super) mod receipts;
 pub(super) mod recovery_plan;
 pub(super) mod sort_queue;

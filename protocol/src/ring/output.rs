@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-pub use crate::guarantee::Guarantee;
+pub use crate::guarantee::{Assurance, Guarantee};
 use crate::{
     groups::Assembled,
     identity::{Member, NodeId},

@@ -124,7 +124,7 @@ impl RingSettings {
             0
         };
         Terms {
-            features: accelerated,
+            features: accelerated | Terms::RECEIPTS,
             window: self.window_size,
         }
     }

@@ -102,6 +102,10 @@ impl Terms {
     /// this feature would request these frames again at once.
     pub const ACCELERATED: u32 = 1;
 
+    /// The token carries [receipts](super::Token::receipts). Members without this feature would drop
+    /// them.
+    pub const RECEIPTS: u32 = 2;
+
     /// The terms that both members support.
     #[must_use]
     pub fn common(self, other: Self) -> Self {
@@ -114,6 +118,11 @@ impl Terms {
     /// Whether [`Self::ACCELERATED`] is offered.
     pub const fn accelerated(self) -> bool {
         self.features & Self::ACCELERATED != 0
+    }
+
+    /// Whether [`Self::RECEIPTS`] is offered.
+    pub const fn has_receipts(self) -> bool {
+        self.features & Self::RECEIPTS != 0
     }
 }
 

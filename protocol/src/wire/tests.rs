@@ -83,6 +83,7 @@ fn token() {
         congestion: 2,
         shortest: std::time::Duration::from_micros(6),
         unloaded: std::time::Duration::from_micros(8),
+        receipts: [].into(),
     };
     let numbers = [
         0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 0x10, 0, 0, 0, 0, 0, 0, 0, 0x0f, 0, 0, 0, 2,
@@ -156,6 +157,32 @@ fn token_with_a_missing_frame_and_a_bypass() {
         "{encoded:?}"
     );
     assert_eq!(Frame::decode(&encoded), Ok(Frame::Token(token)));
+}
+
+#[test]
+fn token_with_receipts() {
+    let token = Token {
+        receipts: [(node(2), Seq(9)), (node(3), Seq(7))].into(),
+        ..Token::first(ring())
+    };
+    let plain = encode(|out| Token::first(ring()).encode(out));
+    let (fixed, last) = (&plain[..plain.len() - 10], &plain[plain.len() - 9..]);
+    let with = |receipts: &[&[u8]]| bytes(&[fixed, &[4], last, &receipts.concat()]);
+    let second = [0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 9];
+    let third = [0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 7];
+    check(
+        &Frame::Token(token.clone()),
+        &encode(|out| token.encode(out)),
+        &with(&[&[0, 2], &second, &third]),
+    );
+    for wrong in [
+        with(&[&[0, 0]]),
+        with(&[&[0, 2], &third, &second]),
+        with(&[&[0, 2], &second, &second]),
+        with(&[&[0, 129], &[1; 129 * 12]]),
+    ] {
+        assert!(Frame::decode(&wrong).is_err(), "{wrong:?}");
+    }
 }
 
 #[test]

@@ -1,14 +1,16 @@
 //! The regular token.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::{BufMut, BytesMut};
 
-use super::{Bypass, FrameError, FrameKind, MissingFrame, Reader, Seq, Writer, put_head};
+use super::{
+    Bypass, FrameError, FrameKind, MEMBERS_MAX, MissingFrame, Reader, Seq, Writer, put_head,
+};
 use crate::{identity::NodeId, ring_id::RingId};
 
-/// Maximum number of ranges in a token's retransmission request list. With a full list a token has
-/// at most 1,400 bytes and still fits a datagram of the usual size.
+/// Maximum number of ranges in a token's retransmission request list. With a full list, a token
+/// without receipts has at most 1,400 bytes and still fits a datagram of the usual size.
 pub const RTR_MAX: usize = 48;
 
 /// The token gives its holder the right to send. A ring has exactly one.
@@ -25,12 +27,13 @@ pub const RTR_MAX: usize = 48;
 /// | 52..54 | complete   | consecutive visits at members that have recovered all (Recovery)     |
 /// | 54..56 | count      | of the requests, at most [`RTR_MAX`]                                 |
 /// | ..     | rtr        | 26 each: ring, first [`Seq`], number of frames                       |
-/// | ..     | present    | 1 byte: 1 if `missing` follows, 2 if `bypass` follows                |
+/// | ..     | present    | 1 byte: 1 if `missing` follows, 2 for `bypass`, 4 for `receipts`     |
 /// | ..     | missing    | [`MissingFrame`]                                                     |
 /// | ..     | bypass     | [`Bypass`]                                                           |
 /// | ..     | congestion | 1 byte                                                               |
 /// | ..     | shortest   | 4 bytes, in microseconds                                             |
 /// | ..     | unloaded   | 4 bytes, in microseconds                                             |
+/// | ..     | receipts   | 2 bytes of count, at least 1; 12 each, ascending: node, [`Seq`]      |
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Token {
     /// The ring of the token. Tokens of other rings are dropped.
@@ -65,6 +68,9 @@ pub struct Token {
     /// The time of a rotation without load, from which all members derive the same target. Zero
     /// before the first measurement.
     pub unloaded: Duration,
+    /// For each member that has asked: how far the members after it have all delivered. Only in a
+    /// ring with [`Terms::RECEIPTS`](super::Terms::RECEIPTS).
+    pub receipts: BTreeMap<NodeId, Seq>,
 }
 
 /// A range of sequence numbers whose frames a member lacks. `ring` is the ring that sequenced them:
@@ -97,6 +103,7 @@ impl Token {
             congestion: 0,
             shortest: Duration::ZERO,
             unloaded: Duration::ZERO,
+            receipts: BTreeMap::new(),
         }
     }
 
@@ -117,12 +124,24 @@ impl Token {
             out.put_u64(range.first.0);
             out.put_u16(range.count);
         }
-        out.put_u8(u8::from(self.missing.is_some()) | u8::from(self.bypass.is_some()) << 1);
+        let has_receipts = !self.receipts.is_empty();
+        out.put_u8(
+            u8::from(self.missing.is_some())
+                | u8::from(self.bypass.is_some()) << 1
+                | u8::from(has_receipts) << 2,
+        );
         self.missing.iter().for_each(|missing| missing.encode(out));
         self.bypass.iter().for_each(|bypass| bypass.encode(out));
         out.put_u8(self.congestion);
         for time in [self.shortest, self.unloaded] {
             out.put_u32(u32::try_from(time.as_micros()).unwrap_or(u32::MAX));
+        }
+        if has_receipts {
+            out.put_count(self.receipts.len());
+            for (node, delivered) in &self.receipts {
+                out.put_u32(node.get());
+                out.put_u64(delivered.0);
+            }
         }
     }
 
@@ -161,6 +180,24 @@ impl Token {
         token.congestion = from.u8()?;
         token.shortest = Duration::from_micros(from.u32()?.into());
         token.unloaded = Duration::from_micros(from.u32()?.into());
+        if present & 4 != 0 {
+            token.receipts = decode_receipts(&mut from)?;
+        }
         Ok(token)
     }
+}
+
+fn decode_receipts(from: &mut Reader<'_>) -> Result<BTreeMap<NodeId, Seq>, FrameError> {
+    let mut receipts = BTreeMap::new();
+    for _ in 0..from.count(MEMBERS_MAX, 12)? {
+        let node = from.node()?;
+        if receipts.keys().next_back() >= Some(&node) {
+            return Err(from.contradiction("receipts do not ascend"));
+        }
+        receipts.insert(node, from.seq()?);
+    }
+    if receipts.is_empty() {
+        return Err(from.contradiction("no receipt"));
+    }
+    Ok(receipts)
 }

@@ -11,6 +11,7 @@
 //! | Nodes that join the ring do not take that quorum away. | When their return ends a force, the only pmxcfs with the latest writes leaves, and they go on without it. |
 //! | A group that has lost quorum waits for its [`leavers`]. | After a restart, the first to return go on without the last write of the others. |
 //! | It reads each write with the quorum that the write had: see [`feed`]. | One member acknowledges a write that the others discard. |
+//! | It gets its own write back only when all others have delivered it. | The write waits at another member behind one of that member's own, and is discarded there if quorum ends. |
 //! | It gets no write that only a minority has. | The database with the most writes wins a merge, so that minority undoes the first writes of the majority. |
 //! | It is disconnected if it hangs or is far behind, and the others have quorum without it. | All nodes wait for it, until their watchdogs reset them. |
 //!
@@ -33,7 +34,7 @@ use protocol::{
     Instant, NodeId,
     arbiter::Side,
     mutant,
-    ring::{Class, Guarantee},
+    ring::{Assurance, Class, Guarantee},
 };
 use tracing::info;
 use votes::{Tally, VoteState, lease::QuorumLease};
@@ -46,7 +47,7 @@ use self::{
 };
 use super::{HostFact, NodeFacts, Step};
 use crate::{
-    cpg::{Cpg, TYPE_SAFE},
+    cpg::Cpg,
     node::{
         codec,
         effect::DisconnectCause,
@@ -413,18 +414,23 @@ impl Pmxcfs {
         });
     }
 
-    /// Makes a multicast of pmxcfs a safe one, unless its sender and any receiver have quorum. That
-    /// is so with up to three equal nodes, which saves them a rotation of the token.
-    pub(super) fn strengthen(&self, client: ClientId, request: &mut Request) {
-        if mutant!(MinorityStoresWrites) {
-            return;
-        }
-        if let Request::Multicast { guarantee, .. } = request
-            && self.has_weak_partner
+    /// A write of pmxcfs needs a receipt. All its multicasts are safe ones, unless the sender and any
+    /// receiver have quorum. That is so with up to three equal nodes, which saves them a rotation of
+    /// the token.
+    pub(super) fn assurance(&self, client: ClientId, request: &Request) -> Assurance {
+        let mut assurance = Assurance::from(Guarantee::Agreed);
+        if let Request::Multicast { message, .. } = request
             && self.is_member(client)
         {
-            *guarantee = TYPE_SAFE;
+            assurance.needs_receipt = feed::is_write(message);
+            if mutant!(MinorityStoresWrites) {
+                return assurance;
+            }
+            if self.has_weak_partner {
+                assurance.guarantee = Guarantee::Safe;
+            }
         }
+        assurance
     }
 
     /// Notes the quorum with which the new events of the group were delivered.

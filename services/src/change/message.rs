@@ -266,7 +266,10 @@ mod tests {
         for (message, mut bytes) in examples() {
             assert_eq!(message.send().head, bytes);
             let is_result = matches!(message, ChangeMessage::CheckResult { .. });
-            assert_eq!(message.send().guarantee == Guarantee::Safe, is_result);
+            assert_eq!(
+                message.send().assurance.guarantee == Guarantee::Safe,
+                is_result
+            );
             assert!((0..bytes.len()).all(|len| ChangeMessage::decode(&bytes[..len]).is_none()));
             bytes.extend(b"more");
             assert_eq!(ChangeMessage::decode(&bytes), Some(message));

@@ -368,7 +368,7 @@ fn safe_is_asked_of_the_ring_and_everything_else_is_agreed() {
     let asked: Vec<Guarantee> = bus.nodes[&1]
         .client
         .iter()
-        .map(|message| message.guarantee)
+        .map(|message| message.assurance.guarantee)
         .collect();
     let [agreed, safe] = [Guarantee::Agreed, Guarantee::Safe];
     assert_eq!(asked, [agreed, agreed, agreed, safe]);

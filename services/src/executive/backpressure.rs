@@ -290,7 +290,7 @@ mod tests {
     fn message(origin: Option<u64>, len: usize) -> OrderedMessage {
         OrderedMessage {
             class: Class::Client,
-            guarantee: Guarantee::Agreed,
+            assurance: Guarantee::Agreed.into(),
             origin: origin.map(ClientId),
             process: None,
             head: Bytes::new(),

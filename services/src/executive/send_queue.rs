@@ -175,14 +175,14 @@ impl Queue for RingQueue<'_> {
         let sender_id = message.sender_id();
         let OrderedMessage {
             class,
-            guarantee,
+            assurance,
             head,
             body,
             ..
         } = message;
         let result = self
             .ring
-            .multicast(self.now, class, sender_id, guarantee, head, body);
+            .multicast(self.now, class, sender_id, assurance, head, body);
         result.expect(
             "the ring always takes sync and control messages, and clients' messages were checked to fit",
         );

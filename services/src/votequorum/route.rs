@@ -88,6 +88,9 @@ mod tests {
         let Some(Action::Multicast(sent)) = out.pop() else {
             panic!("no message")
         };
-        assert_eq!((sent.class, sent.guarantee), (Class::Sync, Guarantee::Safe));
+        assert_eq!(
+            (sent.class, sent.assurance.guarantee),
+            (Class::Sync, Guarantee::Safe)
+        );
     }
 }

@@ -18,6 +18,8 @@ mod pacemaker;
 #[path = "../scenarios/clients/proxmox/plans.rs"]
 mod proxmox;
 mod reach;
+#[path = "../scenarios/delivery/rings/receipts/plans.rs"]
+mod receipts;
 #[path = "../scenarios/voting/record/plans.rs"]
 #[expect(dead_code, reason = "some plans detect no mutation")]
 mod record;
@@ -28,7 +30,7 @@ use std::time::Duration;
 
 pub(crate) use self::{
     administration::*, admission::*, leases::*, links::*, membership::*, ordering::*, overload::*,
-    pacemaker::*, proxmox::*, reach::*, record::*, recovery::*, services::*,
+    pacemaker::*, proxmox::*, reach::*, receipts::*, record::*, recovery::*, services::*,
 };
 
 fn ms(ms: u64) -> Duration {

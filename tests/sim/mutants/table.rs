@@ -28,6 +28,8 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::LeaversNotAwaited => scenario!(the_last_writer_returns_last),
         M::MinorityStoresWrites => scenario!(a_minority_returns_to_an_idle_majority),
         M::OwnSafeMessageFirst => scenario!(a_safe_message_reaches_its_sender_last),
+        M::WriteNeedsNoReceipt => scenario!(the_witness_is_cut_off_during_a_repair),
+        M::ReceiptsLagWithoutLimit => scenario!(receipts_fall_behind_a_stream),
         M::HungPmxcfsStays => scenario!(a_disk_hangs_and_another_node_restarts),
         M::OldWritesAreProgress => scenario!(a_disk_is_slow_and_another_node_restarts),
         M::NeededPmxcfsDisconnected => scenario!(the_only_witness_hangs),

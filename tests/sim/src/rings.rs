@@ -20,8 +20,8 @@ use protocol::{
     BootId, Instant, Member, NodeId, RingSeq,
     links::Destination,
     ring::{
-        Boot, Class, Configuration, Guarantee, Output, PeerChange, Phase, Ring, RingSettings,
-        TraceEvent, fixtures,
+        Assurance, Boot, Class, Configuration, Guarantee, Output, PeerChange, Phase, Ring,
+        RingSettings, TraceEvent, fixtures,
     },
     wire::{Frame, Seq, Token},
 };
@@ -478,19 +478,25 @@ impl Rings {
 
     /// Sends a message of `len` bytes, at least eight, and returns the message's number.
     #[track_caller]
-    pub fn send(&mut self, node: u32, len: usize, guarantee: Guarantee) -> u64 {
-        self.send_by(0, node, len, guarantee)
+    pub fn send(&mut self, node: u32, len: usize, assurance: impl Into<Assurance>) -> u64 {
+        self.send_by(0, node, len, assurance)
     }
 
     /// Like [`send`](Self::send), but returns `None` if the node's queue is full.
     pub fn try_send(&mut self, node: u32, len: usize, guarantee: Guarantee) -> Option<u64> {
-        self.try_send_by(0, node, len, guarantee)
+        self.try_send_by(0, node, len, guarantee.into())
     }
 
     /// Like [`send`](Self::send), for one of several clients on the node.
     #[track_caller]
-    pub fn send_by(&mut self, program: u64, node: u32, len: usize, guarantee: Guarantee) -> u64 {
-        let sent = self.try_send_by(program, node, len, guarantee);
+    pub fn send_by(
+        &mut self,
+        program: u64,
+        node: u32,
+        len: usize,
+        assurance: impl Into<Assurance>,
+    ) -> u64 {
+        let sent = self.try_send_by(program, node, len, assurance.into());
         sent.unwrap_or_else(|| panic!("{:?}: node {node} takes no more messages", self.case))
     }
 
@@ -499,14 +505,14 @@ impl Rings {
         program: u64,
         node: u32,
         len: usize,
-        guarantee: Guarantee,
+        assurance: Assurance,
     ) -> Option<u64> {
         let member = self.nodes.get(&node)?.member;
-        let (id, body) = self.monitor.message(member, len, guarantee, self.now);
+        let (id, body) = self.monitor.message(member, len, assurance, self.now);
         let mut taken = false;
         self.with(node, |ring, now| {
             taken = ring
-                .multicast(now, Class::Client, program, guarantee, Bytes::new(), body)
+                .multicast(now, Class::Client, program, assurance, Bytes::new(), body)
                 .is_ok();
         });
         if !taken {

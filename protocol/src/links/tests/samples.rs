@@ -102,6 +102,7 @@ fn tokens() -> [Frame<'static>; 5] {
             congestion: 2,
             shortest: ms(16),
             unloaded: ms(17),
+            receipts: [].into(),
         })
     })
 }
@@ -319,6 +320,18 @@ fn link_frames_of_earlier_releases_are_read() {
         });
     check_bytes("wire/link-frames", &[0], examples, |bytes| {
         Some(LinkFrame::decode(bytes).ok()?.encode().into())
+    });
+}
+
+#[test]
+fn receipts_of_earlier_releases_are_read() {
+    let token = Frame::Token(Token {
+        seq: Seq(20),
+        receipts: [(node(1), Seq(18)), (node(3), Seq(19))].into(),
+        ..Token::first(ring())
+    });
+    check_bytes("wire/v3/receipts", &[], [encode(&token)], |bytes| {
+        Some(encode(&Frame::decode(bytes).ok()?))
     });
 }
 

@@ -7,10 +7,10 @@
 //!    members have it. During a stream it is held for one rotation time, at full speed for up to
 //!    [`HOLD_FULL_SPEED`], and in an idle ring for `token_hold`.
 //! 3. **The token moves when another member needs it**: one that sends, lacks a frame, waits for a
-//!    stable frame, or has requested it. Distant members that take turns need it all the time,
-//!    because a request would take longer than the circulating token. Such a member only keeps it for
-//!    [`ANSWER_MAX`] when its clients get their messages back, because their next ones would otherwise
-//!    just miss it.
+//!    stable frame or a receipt, or has requested it. Distant members that take turns need it all the
+//!    time, because a request would take longer than the circulating token. Such a member only keeps
+//!    it for [`ANSWER_MAX`] when its clients get their messages back, because their next ones would
+//!    otherwise just miss it.
 
 use std::time::Duration;
 
@@ -90,8 +90,8 @@ pub(crate) struct LastFrame {
 pub(crate) struct Situation {
     /// The token's sequence number.
     pub(crate) seq: Seq,
-    /// A member lacks a frame, waits for a safe message, has more than it could send, or has
-    /// requested the token.
+    /// A member lacks a frame, waits for a safe message or a receipt, has more than it could send,
+    /// or has requested the token.
     pub(crate) is_wanted: bool,
     /// All members are known to have all frames, and no frame was sequenced for
     /// `seqno_unchanged_const` rotations.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::sort_queue::SortQueue;
+use super::{receipts::Receipts, sort_queue::SortQueue};
 use crate::{
     identity::{Member, NodeId},
     mutant,
@@ -33,6 +33,7 @@ pub(crate) struct Installed {
     pub(crate) safe_max: Seq,
     /// Highest sequence number of a frame that this node has received from another member.
     pub(crate) foreign_max: Seq,
+    pub(crate) receipts: Receipts,
     /// Nodes whose messages this node must deliver even beyond a hole, because another member may
     /// have delivered them after this node had reported that it has everything (Moser et al. 1994,
     /// obligation sets).
@@ -53,6 +54,7 @@ impl Installed {
             known_stable: Seq(0),
             safe_max: Seq(0),
             foreign_max: Seq(0),
+            receipts: Receipts::default(),
             obligations: BTreeSet::new(),
             terms,
         }
@@ -81,6 +83,14 @@ impl Installed {
             self.safe_max = self.safe_max.max(head.seq);
         }
         self.queue.insert(head, frame);
+    }
+
+    /// Makes this node's frame at `seq` wait for a receipt, if there are other members, and all of
+    /// them sign it.
+    pub(crate) fn expect_receipt(&mut self, seq: Seq) {
+        if self.members.len() > 1 && self.terms.has_receipts() {
+            self.receipts.expect(seq);
+        }
     }
 
     /// Whether a safe frame waits until it is stable.
@@ -121,5 +131,32 @@ impl Installed {
             held: self.queue.held(),
             more: Vec::new(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{identity::BootId, ring_id::RingSeq};
+
+    #[test]
+    fn a_frame_waits_for_a_receipt_only_if_other_members_sign_it() {
+        let waits = |nodes, features| {
+            let nodes = (1..=nodes).filter_map(NodeId::new);
+            let boot = BootId(1);
+            let members = Vec::from_iter(nodes.map(|node| Member { node, boot }));
+            let ring = RingId {
+                seq: RingSeq(4),
+                rep: members[0].node,
+                nonce: 0,
+            };
+            let window = 50;
+            let mut installed = Installed::new(ring, members, Terms { features, window });
+            installed.expect_receipt(Seq(1));
+            installed.receipts.is_awaited(Seq(1))
+        };
+        assert!(waits(2, Terms::RECEIPTS));
+        assert!(!waits(2, Terms::ACCELERATED));
+        assert!(!waits(1, Terms::RECEIPTS));
     }
 }

@@ -130,6 +130,9 @@ impl Operational {
         let installed = &mut common.installed;
         installed.high_seen = installed.high_seen.max(token.seq);
         installed.known_stable = self.stable_prev;
+        installed.receipts.collect(&mut token, common.me.node);
+        // Only its owner removes a receipt, and the token is not held while it has one.
+        token.receipts.retain(|&node, _| installed.has_node(node));
         self.learn_stable(common, token.aru);
 
         // Look at the requests before `send` serves and removes them. They show how many of the
@@ -221,6 +224,8 @@ impl Operational {
             is_wanted: lacks
                 || common.packer.has_sendable()
                 || self.waits_for_stability(common)
+                || !token.receipts.is_empty()
+                || common.installed.receipts.is_awaited(self.seq_prev)
                 // Another sender may have yet to learn that its frames are stable.
                 || common.installed.foreign_max > self.stable_prev
                 || self.flow.others_wait(token)
@@ -323,6 +328,15 @@ impl Operational {
     /// Sends the frames of this visit and forwards the token. In an accelerated ring the last
     /// frames follow the token. All of this is one list of outputs, and nothing is interleaved.
     fn pass(&mut self, common: &mut Common, mut token: Token) {
+        // A receipt covers what this visit has made deliverable, or each sender would cost the next
+        // one a rotation.
+        if !token.receipts.is_empty() {
+            common.deliver_ready();
+        }
+        let installed = &common.installed;
+        installed
+            .receipts
+            .sign(&mut token, common.me.node, installed.delivered);
         let pace = self.pace(common, &token);
         self.seq_prev = token.seq;
         self.aru_prev = token.aru;
@@ -380,8 +394,11 @@ impl Operational {
         // back, and a delay means a loss. Otherwise it may be held, unless a member needs it.
         let sent_last = self.pacer.sent_last(token.seq);
         let is_wanted = sent_last && (self.pacer.others_sent() || self.is_requested());
-        // Nobody holds a token that is needed for a retransmission or for a safe delivery.
-        let lacks = !rules::lacks_nothing(token) || self.waits_for_stability(common);
+        // Nobody holds a token that is needed for a retransmission, a safe delivery, or a receipt
+        // that takes a further rotation.
+        let lacks = !rules::lacks_nothing(token)
+            || self.waits_for_stability(common)
+            || common.installed.receipts.is_awaited(self.seq_prev);
         if token.backlog > 0 && self.lossless_visits >= LOSSLESS_VISITS {
             Pace::Saturated
         } else if is_wanted || lacks || token.backlog > 0 {
@@ -601,7 +618,12 @@ fn sequence_next(common: &mut Common, token: &mut Token, before: usize) -> Optio
 /// raise it again. Otherwise frames that it lacks would count as stable, and be freed.
 fn update_aru(common: &Common, token: &mut Token) {
     let me = common.me.node;
-    let held = common.installed.queue.aru().min(token.seq);
+    let installed = &common.installed;
+    let held = installed
+        .queue
+        .aru()
+        .min(token.seq)
+        .min(installed.receipts.aru_max());
     if rules::may_set_aru(token, me, held) {
         token.aru = held;
         token.aru_setter = Some(me);

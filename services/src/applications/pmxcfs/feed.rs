@@ -281,9 +281,15 @@ impl Feed {
     }
 }
 
-/// The first two bytes of the messages with which pmxcfs sends its state, a file to the members that
-/// lack it, and the end of those files (`dfsm.c` in pve-cluster 9.1.6). The daemon reads nothing else
-/// of its messages.
+/// Whether a message of pmxcfs is a write.
+pub(super) fn is_write(message: &[u8]) -> bool {
+    message.starts_with(&KIND_WRITE.to_ne_bytes())
+}
+
+/// The first two bytes of the messages with which pmxcfs sends a write, its state, a file to the
+/// members that lack it, and the end of those files (`dfsm.c` in pve-cluster 9.1.6). The daemon reads
+/// nothing else of its messages.
+const KIND_WRITE: u16 = 0;
 const KIND_STATE: u16 = 2;
 const KIND_UPDATE: u16 = 3;
 const KIND_UPDATE_COMPLETE: u16 = 4;

@@ -76,7 +76,11 @@ fn guarantee_three_is_safe_and_everything_else_agreed() {
             },
         );
     }
-    let guarantees: Vec<Guarantee> = bus.nodes[&1].client.iter().map(|m| m.guarantee).collect();
+    let guarantees: Vec<Guarantee> = bus.nodes[&1]
+        .client
+        .iter()
+        .map(|m| m.assurance.guarantee)
+        .collect();
     let (agreed, safe) = (Guarantee::Agreed, Guarantee::Safe);
     assert_eq!(guarantees, [agreed, agreed, agreed, safe, agreed, agreed]);
 }

@@ -190,7 +190,7 @@ fn twist_once(frame: &mut Frame<'_>, known: &Known, input: &mut Input<'_>) {
 }
 
 fn twist_token(token: &mut Token, known: &Known, input: &mut Input<'_>) {
-    match input.u8() % 10 {
+    match input.u8() % 11 {
         0 => token.ring = known.some_ring(input),
         1 => token.token_seq = near(token.token_seq, input),
         2 => token.seq = Seq(near(token.seq.0, input)),
@@ -200,6 +200,10 @@ fn twist_token(token: &mut Token, known: &Known, input: &mut Input<'_>) {
         6 => (token.fcc, token.backlog) = (input.number() as u32, input.number() as u32),
         7 => token.complete = input.number() as u16,
         8 => token.rtr.clear(),
+        9 => {
+            let sender = node(input.u8() % 4);
+            token.receipts.insert(sender, Seq(known.some_seq(input)));
+        }
         _ => {
             for _ in 0..input.u8() % 49 {
                 let (ring, first) = (known.some_ring(input), Seq(known.some_seq(input)));

@@ -17,6 +17,11 @@ fn a_node_that_is_cut_off_acknowledges_no_write() {
 }
 
 #[test]
+fn a_write_that_waits_at_another_node_is_not_acknowledged() {
+    plans::the_witness_is_cut_off_during_a_repair();
+}
+
+#[test]
 fn only_one_half_of_a_pair_acknowledges_its_last_writes() {
     plans::a_pair_merges_before_its_qdevice_has_chosen();
 }

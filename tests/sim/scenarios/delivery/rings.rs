@@ -8,6 +8,7 @@ mod hostile;
 mod interactive;
 mod large;
 mod networks;
+mod receipts;
 mod repair;
 mod safe;
 mod stale;

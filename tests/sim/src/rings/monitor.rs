@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{BufMut, Bytes, BytesMut};
 use protocol::{
     Instant, Member, RingId,
-    ring::{Configuration, Delivery, Guarantee},
+    ring::{Assurance, Configuration, Delivery, Guarantee},
     wire::{Entries, Frame, Seq, Token},
 };
 
@@ -24,6 +24,8 @@ pub struct SentMessage {
     pub at: Instant,
     /// The requested guarantee.
     pub guarantee: Guarantee,
+    /// Its sender must deliver it last.
+    pub needs_receipt: bool,
     /// The message's length in bytes.
     pub len: usize,
     /// The sequence number of the frame with the message's last byte; `None` until that frame is
@@ -170,7 +172,7 @@ impl Monitor {
         &mut self,
         by: Member,
         len: usize,
-        guarantee: Guarantee,
+        assurance: Assurance,
         at: Instant,
     ) -> (u64, Bytes) {
         assert!(len >= 8, "a message begins with its number");
@@ -184,7 +186,8 @@ impl Monitor {
             SentMessage {
                 by,
                 at,
-                guarantee,
+                guarantee: assurance.guarantee,
+                needs_receipt: assurance.needs_receipt,
                 len,
                 sequenced: None,
             },
@@ -419,6 +422,14 @@ impl Monitor {
                 assert!(
                     held.is_some_and(|held| held.has(seq.0)),
                     "{case:?}: {member:?} delivers {id} as safe (regular: {regular}), {other:?} lacks {seq}"
+                );
+            }
+        }
+        if sent.needs_receipt && sent.by == member && !self.gathering.contains(&member) {
+            for other in &self.lives[&member].members {
+                assert!(
+                    self.lives[other].got.contains_key(&id),
+                    "{case:?}: receipt: {member:?} gets {id} back before {other:?} has delivered it"
                 );
             }
         }

@@ -57,6 +57,15 @@ pub(crate) fn the_writer_is_cut_off() {
     }
 }
 
+/// Node 2 is away, and node 3 loses packets. It is cut off while a write of node 1 waits behind one
+/// of its own, and goes on with node 2.
+pub(crate) fn the_witness_is_cut_off_during_a_repair() {
+    let faults = "restart:2:10.2:0 loss:3:6:4.9 cut:3:7.4:6.8 restart:1:8.1:13.8";
+    for time in [108, 132] {
+        gaps(&Round::with_faults(THREE + 8 * time, faults));
+    }
+}
+
 /// Each node has formed a ring of its own, and still has its lease.
 pub(crate) fn a_pair_merges_before_its_qdevice_has_chosen() {
     for faults in ["mute:1:6.4:0", "cut:2:7:0", "stall:1:8:0", "stall:2:8:0"] {
