@@ -12,8 +12,9 @@ use super::ledger::{Acknowledgement, Ledger, Turn};
 pub enum Excuse {
     /// Each member of the next group that was sent the write stopped, crashed or hung before storing it.
     NotStored,
-    /// A further fault struck while the write was being delivered, and cost those members their
-    /// quorum before they had stored it. Decision 0031 has an example.
+    /// The write was acknowledged in a synchronisation, or with the last messages of a ring. A further
+    /// fault struck just then, and cost those members their quorum before they had stored it. Decision
+    /// 0031 has an example.
     QuorumLostFirst,
     /// A node has returned with more failed writes than the others had made since.
     FailedWritesWon,
@@ -90,8 +91,14 @@ impl Fork<'_> {
             let mut own = ledger.discarded.iter().filter(|(it, _)| *it == node);
             own.any(|&(_, at)| older.at < at && at <= self.completed())
         };
-        (ledger.strikes.iter().skip(1).any(has_struck) && common.iter().all(has_lost_quorum))
-            .then_some(Excuse::QuorumLostFirst)
+        // The last messages of a ring precede its event, and queued writes follow theirs at once.
+        let is_in_change = ledger.changes.iter().any(|&(node, at)| {
+            node == older.write.node && (older.at..=older.at + lag).contains(&at)
+        });
+        (is_in_change
+            && ledger.strikes.iter().skip(1).any(has_struck)
+            && common.iter().all(has_lost_quorum))
+        .then_some(Excuse::QuorumLostFirst)
     }
 
     /// When the second branch existed. Nothing that happens later can have caused it.
@@ -174,6 +181,7 @@ mod tests {
         let excuse = |discarded: &[(usize, u64)]| {
             let mut ledger = Ledger::default();
             ledger.strikes.extend([at(1), at(10)]);
+            ledger.changes.push((0, at(10)));
             let discarded = discarded.iter().map(|&(node, second)| (node, at(second)));
             ledger.discarded.extend(discarded);
             judge(&[0, 1], &ledger, |it| it.excuse_of_members(Duration::ZERO))
@@ -182,5 +190,20 @@ mod tests {
         assert_eq!(excuse(&[]), None);
         assert_eq!(excuse(&[(0, 15)]), None);
         assert_eq!(excuse(&[(1, 31)]), None);
+    }
+
+    #[test]
+    fn a_lost_quorum_excuses_only_a_write_that_was_acknowledged_in_a_change() {
+        let excuse = |node, second| {
+            let mut ledger = Ledger::default();
+            ledger.strikes.extend([at(1), at(10)]);
+            ledger.discarded.push((1, at(15)));
+            ledger.changes.push((node, at(second)));
+            judge(&[0, 1], &ledger, |it| it.excuse_of_members(Duration::ZERO))
+        };
+        assert_eq!(excuse(0, 10), Some(Excuse::QuorumLostFirst));
+        assert_eq!(excuse(0, 9), None);
+        assert_eq!(excuse(0, 15), None);
+        assert_eq!(excuse(1, 10), None);
     }
 }

@@ -61,6 +61,8 @@ pub(super) struct Ledger {
     pub(super) acknowledged: Vec<Acknowledgement>,
     /// When a node was delivered a write without quorum.
     pub(super) discarded: Vec<(usize, Instant)>,
+    /// When a node read of a new ring or group, or a message of a synchronisation.
+    pub(super) changes: Vec<(usize, Instant)>,
     /// Since the first write, in their order.
     pub(super) turns: Vec<Turn>,
     pub(super) outages: Vec<Outage>,

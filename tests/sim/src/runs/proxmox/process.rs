@@ -195,6 +195,7 @@ impl Process {
             } => {
                 let members: Vec<_> = members.iter().map(|it| it.nodeid as usize - 1).collect();
                 world.tell(|| format!("pmxcfs {} reads members {members:?}", self.node));
+                ledger.changes.push((self.node, now));
                 self.replica
                     .handle_members(now, members, !joined.is_empty(), ledger);
             }
@@ -206,9 +207,13 @@ impl Process {
                 let message = messages[head.split_off(HEAD_BYTES).get_u32() as usize];
                 assert_eq!(head, message.head()[..], "unchanged: {message:?}");
                 world.tell(|| format!("pmxcfs {} reads {message:?}", self.node));
+                if !matches!(message, Message::Write(_)) {
+                    ledger.changes.push((self.node, now));
+                }
                 self.replica
                     .handle_message(now, nodeid as usize - 1, message, ledger);
             }
+            cpg::Event::TotemConfigurationChange { .. } => ledger.changes.push((self.node, now)),
             _ => {}
         }
         for message in self.replica.outgoing.drain(..) {
