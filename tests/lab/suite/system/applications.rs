@@ -12,6 +12,7 @@ mod lock_promises;
 mod lock_queue;
 mod lookups;
 mod order;
+pub(crate) mod pmxcfs_group;
 pub(crate) mod sessions;
 mod tutorial;
 

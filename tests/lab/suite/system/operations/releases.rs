@@ -3,7 +3,6 @@
 //! `OTHER_DAEMON` names the daemon with which a ring starts, and its arbiter is beside it.
 //! `tests/run upgrade` builds those of the last release.
 
-mod group;
 mod load;
 mod pair;
 mod pmxcfs;

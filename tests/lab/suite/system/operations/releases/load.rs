@@ -9,7 +9,8 @@ use lab::{
     sandbox,
 };
 
-use super::{group::Group, stop};
+use super::stop;
+use crate::system::applications::pmxcfs_group::Group;
 
 /// The cluster with its clients, and the logs of all senders so far.
 pub(super) struct Load {

@@ -11,7 +11,8 @@ use lab::{
     system_tests,
 };
 
-use super::{group::Group, stop, with_last_release};
+use super::{stop, with_last_release};
+use crate::system::applications::pmxcfs_group::Group;
 
 pub(super) fn tests() -> Vec<Test> {
     system_tests![

@@ -7,29 +7,29 @@ use rustix::process::Signal;
 
 /// The members that run, and what the earlier ones have read.
 #[derive(Default)]
-pub(super) struct Group {
+pub(crate) struct Group {
     members: BTreeMap<NodeNumber, Program>,
     earlier: Vec<Delivery>,
 }
 
 /// A write, as one member has read it. Its sender and the time of sending identify the write.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Delivery {
+pub(crate) struct Delivery {
     reader: NodeNumber,
     sender: NodeNumber,
-    pub(super) sent_ns: u64,
-    pub(super) read_ns: u64,
-    pub(super) has_quorum: bool,
+    pub(crate) sent_ns: u64,
+    pub(crate) read_ns: u64,
+    pub(crate) has_quorum: bool,
 }
 
 impl Group {
-    pub(super) fn start(&mut self, cluster: &Cluster, node: NodeNumber) {
+    pub(crate) fn start(&mut self, cluster: &Cluster, node: NodeNumber) {
         let mut command = cluster.command(node, sandbox::program("pmxcfs-member"));
         self.members.insert(node, Program::start(&mut command));
     }
 
     /// Ends a member without a leave, as pmxcfs exits.
-    pub(super) fn stop(&mut self, node: NodeNumber) {
+    pub(crate) fn stop(&mut self, node: NodeNumber) {
         let mut member = self.members.remove(&node).expect("it was started");
         member.process().signal(Signal::KILL);
         let lines = member.whole_output();
@@ -38,7 +38,7 @@ impl Group {
     }
 
     /// Waits until each member has read, with quorum, a write that each has sent after this call.
-    pub(super) fn await_writes(&mut self) {
+    pub(crate) fn await_writes(&mut self) {
         let start_ns = now_ns();
         let nodes: Vec<NodeNumber> = self.members.keys().copied().collect();
         for (&reader, member) in &mut self.members {
@@ -66,7 +66,7 @@ impl Group {
     /// # Panics
     /// If one member has read a write with quorum, and another one without. The first would store
     /// it, and the second discard it.
-    pub(super) fn agreed_deliveries(&mut self) -> Vec<Delivery> {
+    pub(crate) fn agreed_deliveries(&mut self) -> Vec<Delivery> {
         let mut all = self.earlier.clone();
         for (&reader, member) in &mut self.members {
             let lines = member.history().iter();
