@@ -1,10 +1,11 @@
 //! `pmxcfs-member`: a member of the process group of pmxcfs, for tests of what the daemon does for
-//! that group. It has no files, and keeps writing even without quorum.
+//! that group. It has no files, and keeps writing even without quorum. An argument sets the
+//! milliseconds between two writes.
 //!
 //! Standard output has a line for each write that it reads: the sender's node, the times of sending
 //! and of reading in nanoseconds, and whether it had quorum.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, env, time::Duration};
 
 use corosync_client::{
     Error, Guarantee,
@@ -14,6 +15,10 @@ use corosync_client::{
 use lab::{HANG, now_ns};
 
 fn main() -> Result<(), Error> {
+    let interval_ms: u64 = env::args()
+        .nth(1)
+        .map_or(50, |ms| ms.parse().expect("the argument is a number"));
+    let read_timeout = READ_TIMEOUT.min(Duration::from_millis(interval_ms));
     let tracker = quorum::Client::connect_within(None, HANG)?;
     tracker.track_start(quorum::TrackFlags::CHANGES)?;
     let group = cpg::Client::connect_within(None, HANG)?;
@@ -31,7 +36,7 @@ fn main() -> Result<(), Error> {
     loop {
         if now_ns() >= write_at_ns {
             send(KIND_WRITE)?;
-            write_at_ns = now_ns() + WRITE_INTERVAL_NS;
+            write_at_ns = now_ns() + interval_ms * 1_000_000;
         }
         // Like pmxcfs, it reads all quorum events, and then one event of the group.
         while let Some(event) = tracker.dispatch(Some(Duration::ZERO))? {
@@ -39,7 +44,7 @@ fn main() -> Result<(), Error> {
                 is_quorate = quorate;
             }
         }
-        match group.dispatch(Some(READ_TIMEOUT))? {
+        match group.dispatch(Some(read_timeout))? {
             Some(cpg::Event::ConfigurationChange { members, .. }) => {
                 awaited.clear();
                 if members.len() > 1 {
@@ -73,5 +78,4 @@ const KIND_WRITE: u16 = 0;
 const KIND_STATE: u16 = 2;
 const KIND_UPDATE_COMPLETE: u16 = 4;
 
-const WRITE_INTERVAL_NS: u64 = 50_000_000;
 const READ_TIMEOUT: Duration = Duration::from_millis(10);

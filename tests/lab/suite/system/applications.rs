@@ -13,6 +13,7 @@ mod lock_queue;
 mod lookups;
 mod order;
 pub(crate) mod pmxcfs_group;
+mod receipts;
 pub(crate) mod sessions;
 mod tutorial;
 
@@ -27,6 +28,7 @@ pub(crate) fn tests() -> Vec<Test> {
         lookups::tests(),
         lock_promises::tests(),
         order::tests(),
+        receipts::tests(),
         sessions::tests(),
         tutorial::tests(),
     ]

@@ -10,21 +10,31 @@ use rustix::process::Signal;
 pub(crate) struct Group {
     members: BTreeMap<NodeNumber, Program>,
     earlier: Vec<Delivery>,
+    /// The time between two writes of a member, instead of the program's default.
+    interval_ms: Option<u32>,
 }
 
 /// A write, as one member has read it. Its sender and the time of sending identify the write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Delivery {
-    reader: NodeNumber,
-    sender: NodeNumber,
+    pub(crate) reader: NodeNumber,
+    pub(crate) sender: NodeNumber,
     pub(crate) sent_ns: u64,
     pub(crate) read_ns: u64,
     pub(crate) has_quorum: bool,
 }
 
 impl Group {
+    pub(crate) fn writing_every(interval_ms: u32) -> Self {
+        Self {
+            interval_ms: Some(interval_ms),
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn start(&mut self, cluster: &Cluster, node: NodeNumber) {
         let mut command = cluster.command(node, sandbox::program("pmxcfs-member"));
+        command.args(self.interval_ms.map(|ms| ms.to_string()));
         self.members.insert(node, Program::start(&mut command));
     }
 
@@ -62,16 +72,22 @@ impl Group {
     }
 
     /// All deliveries so far.
-    ///
-    /// # Panics
-    /// If one member has read a write with quorum, and another one without. The first would store
-    /// it, and the second discard it.
-    pub(crate) fn agreed_deliveries(&mut self) -> Vec<Delivery> {
+    pub(crate) fn deliveries(&mut self) -> Vec<Delivery> {
         let mut all = self.earlier.clone();
         for (&reader, member) in &mut self.members {
             let lines = member.history().iter();
             all.extend(lines.map(|line| Delivery::parse(reader, line)));
         }
+        all
+    }
+
+    /// The same, after a check.
+    ///
+    /// # Panics
+    /// If one member has read a write with quorum, and another one without. The first would store
+    /// it, and the second discard it.
+    pub(crate) fn agreed_deliveries(&mut self) -> Vec<Delivery> {
+        let all = self.deliveries();
         let mut writes = BTreeMap::new();
         for delivery in &all {
             let write = (delivery.sender, delivery.sent_ns);
