@@ -19,7 +19,7 @@ macro_rules! scenario {
 pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
     use Mutant as M;
     match mutant {
-        M::OwnMessageAtOnce | M::LastWritesKeepQuorum => scenario!(the_writer_is_cut_off),
+        M::LastWritesKeepQuorum => scenario!(the_writer_is_cut_off),
         M::BothHalvesKeepQuorum => scenario!(a_pair_merges_before_its_qdevice_has_chosen),
         M::AbsentPmxcfsVotes => scenario!(an_outdated_pmxcfs_is_alone),
         M::QuorumOvertakesWrites => scenario!(pmxcfs_sleeps_through_an_eviction),
@@ -33,6 +33,7 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::HungPmxcfsStays => scenario!(a_disk_hangs_and_another_node_restarts),
         M::OldWritesAreProgress => scenario!(a_disk_is_slow_and_another_node_restarts),
         M::NeededPmxcfsDisconnected => scenario!(the_only_witness_hangs),
+        M::OwnMessageAtOnce => scenario!(an_ordinary_sender_is_cut_off),
         M::LastMessagesAtOnce => scenario!(a_ring_ends_before_the_lease),
         M::EvictedMergesAtOnce => scenario!(an_evicted_sender_resumes),
         M::SecondJoinAccepted => scenario!(a_client_joins_again_after_its_leave),

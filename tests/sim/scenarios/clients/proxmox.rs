@@ -206,6 +206,11 @@ fn a_hung_pmxcfs_that_is_needed_for_quorum_keeps_its_writes() {
 }
 
 #[test]
+fn no_client_gets_a_message_back_with_quorum_that_only_its_node_has() {
+    plans::an_ordinary_sender_is_cut_off();
+}
+
+#[test]
 fn any_client_hears_of_a_lost_quorum_before_its_last_message() {
     plans::a_ring_ends_before_the_lease();
 }

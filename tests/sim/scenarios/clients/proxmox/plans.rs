@@ -255,8 +255,6 @@ fn expect_message_without_quorum(
     let end = world.now() + Duration::from_secs(30);
     let mut is_quorate = true;
     while world.now() < end {
-        world.run_until_news(end);
-        world.run_for(delay);
         while let Some(event) = world.read_event(votes) {
             is_quorate = matches!(
                 event,
@@ -268,8 +266,16 @@ fn expect_message_without_quorum(
                 return assert!(!is_quorate, "acknowledgement: no quorum has the message");
             }
         }
+        world.run_until_news(end);
+        world.run_for(delay);
     }
     panic!("the message has not come back");
+}
+
+pub(crate) fn an_ordinary_sender_is_cut_off() {
+    let (mut world, clients) = ordinary_client();
+    send_in_vain(&mut world, clients[1]);
+    expect_message_without_quorum(&mut world, clients, Duration::ZERO);
 }
 
 /// Nodes a and b form their ring while their leases are still valid, because they see the others
