@@ -141,6 +141,8 @@ mutants! {
     /// paper, and corosync to this day: when many partitions detect each other at once, they merge
     /// two by two).
     MergeAtOnce,
+    /// A node that has announced a merge stays away from it if a link becomes doubtful.
+    DoubtWithdrawsChoice,
     /// The choice of a ring gives no weight to who is a member now.
     MembersDisplaced,
     /// A node that has left for a ring without quorum counts as a member of the ring before.

@@ -3,7 +3,7 @@
 use std::{cell::RefCell, rc::Rc};
 
 use bytes::{Bytes, BytesMut};
-use protocol::{ring::Guarantee, wire::Frame};
+use protocol::{links::Quality, ring::Guarantee, wire::Frame};
 use sim::{
     rings::{Case, Fate, Rings},
     seed,
@@ -179,4 +179,43 @@ pub(crate) fn what_came_during_a_pause_is_read_before_the_clock() {
     }
     assert_eq!(world.rings(), before, "a pause changed the ring");
     world.finish();
+}
+
+/// Nodes 1 and 2 give up their ring for the one that node 3 has announced. Before node 3 hears of that,
+/// its link to node 2 becomes doubtful.
+pub(crate) fn a_late_doubt_costs_a_merge_no_further_ring() {
+    let mut rings = Rings::new(&Case::of(3));
+    rings.fault(|passing| match (passing.from == 3) != (passing.to == 3) {
+        true => Fate::Lose,
+        false => Fate::Pass,
+    });
+    let are_apart =
+        |rings: &Rings| rings.monitor.members(1) == [1, 2] && rings.monitor.members(3) == [3];
+    rings
+        .run_while(ms(10_000), |rings| !are_apart(rings))
+        .expect("two rings form");
+    rings.run_for(ms(300));
+    let before = rings.monitor.rings(1);
+    // Node 3 never sees that all agree, so it is not the first to gather.
+    rings.fault(|passing| match passing.frame {
+        Frame::MergeDetect(notice)
+            if passing.to == 3 && notice.reach.marked(notice.chosen).count() == 3 =>
+        {
+            Fate::Lose
+        }
+        _ => Fate::Pass,
+    });
+    let is_operational = |rings: &Rings, node| rings.ring(node).is_operational();
+    rings
+        .run_while(ms(2_000), |rings| {
+            is_operational(rings, 1) && is_operational(rings, 2)
+        })
+        .expect("a merge begins");
+    assert!(is_operational(&rings, 3));
+    let second = rings.member(2).node;
+    rings.with(3, |ring, now| {
+        ring.handle_quality(now, second, Quality::Doubtful)
+    });
+    rings.finish();
+    assert_eq!(rings.monitor.rings(1) - before, 1, "changes");
 }

@@ -354,8 +354,17 @@ impl Merge {
             common.reach.up_since(*member).is_some() && !common.installed.has_member(*member)
         };
         // A node with a doubtful link may have broken the last ring. After this time the link is
-        // good, or poor.
-        let wait = |member: Member| match common.reach.is_doubtful(member.node) {
+        // good, or poor. A doubt does not withdraw a choice, for which the others may already have
+        // given up their ring.
+        let is_chosen = |member: Member| {
+            if mutant!(DoubtWithdrawsChoice) {
+                return false;
+            }
+            self.chosen.contains(&member)
+        };
+        let is_delayed =
+            |member: Member| common.reach.is_doubtful(member.node) && !is_chosen(member);
+        let wait = |member: Member| match is_delayed(member) {
             true => self.installed + DOUBTFUL_WAIT,
             false => Instant::ZERO,
         };
