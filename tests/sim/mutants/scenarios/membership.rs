@@ -214,7 +214,7 @@ pub(crate) fn a_late_doubt_costs_a_merge_no_further_ring() {
     assert!(is_operational(&rings, 3));
     let second = rings.member(2).node;
     rings.with(3, |ring, now| {
-        ring.handle_quality(now, second, Quality::Doubtful)
+        ring.handle_quality(now, second, Quality::Doubtful);
     });
     rings.finish();
     assert_eq!(rings.monitor.rings(1) - before, 1, "changes");
