@@ -143,6 +143,8 @@ mutants! {
     MergeAtOnce,
     /// A node that has announced a merge stays away from it if a link becomes doubtful.
     DoubtWithdrawsChoice,
+    /// The wait for a missing link begins again whenever a member doubts other links.
+    DoubtsProlongGather,
     /// The choice of a ring gives no weight to who is a member now.
     MembersDisplaced,
     /// A node that has left for a ring without quorum counts as a member of the ring before.

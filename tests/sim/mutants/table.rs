@@ -223,6 +223,7 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         }
         M::MergeAtOnce => scenario!(many_that_meet_at_once_become_one_ring_by_one_change),
         M::DoubtWithdrawsChoice => scenario!(a_late_doubt_costs_a_merge_no_further_ring),
+        M::DoubtsProlongGather => scenario!(doubts_do_not_prolong_the_wait_for_a_missing_link),
         M::MembersDisplaced => scenario!(nodes_that_return_displace_no_member),
         M::LateTokenNotForgiven => scenario!(a_late_token_prevents_no_later_merge),
         M::DissentJudgedAtOnce => {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use super::clique::has_quorum;
 use crate::{
     identity::Member,
+    mutant,
     ring_id::RingSeq,
     wire::{InstalledRing, MEMBERS_MAX, Marks, ReachRow, ReachTable, Stake},
 };
@@ -94,7 +95,10 @@ impl Rows {
     }
 
     /// Merges newer rows; those of peers that are up even beyond [`ROWS_MAX`]. Returns whether the
-    /// content of a known row has changed, or a new row denies a link.
+    /// facts in a known row have changed, or a new row denies a link.
+    ///
+    /// Doubts are no such news. Their owner samples them each time it begins to gather, so a node
+    /// that refused rings while it waited for news to stop would cause more of them.
     pub(super) fn learn(
         &mut self,
         from: Member,
@@ -114,10 +118,14 @@ impl Rows {
                 Some(known) if first_hand || (known.version < row.version && !known.first_hand) => {
                     known.version = row.version;
                     known.first_hand = first_hand;
-                    if known.has_content(table, row) {
+                    let has_facts = known.has_facts(table, row);
+                    if has_facts && is_marked(&known.doubtful, table, row.doubtful) {
                         continue;
                     }
-                    changed = true;
+                    changed |= !has_facts;
+                    if mutant!(DoubtsProlongGather) {
+                        changed = true;
+                    }
                 }
                 // Without a row, the owner was assumed to reach all others.
                 None if has_room && owner != self.me => {
@@ -229,13 +237,12 @@ impl Row {
         }
     }
 
-    /// Whether a received row has the same content.
-    fn has_content(&self, table: &ReachTable, row: &ReachRow) -> bool {
-        let same = |known: &[Member], marks| table.marked(marks).eq(known.iter().copied());
+    /// Whether a received row has the same content, apart from its doubts.
+    fn has_facts(&self, table: &ReachTable, row: &ReachRow) -> bool {
+        let same = |known: &[Member], marks| is_marked(known, table, marks);
         self.stake == row.stake
             && same(&self.reaches, row.reaches)
             && same(&self.poor, row.poor)
-            && same(&self.doubtful, row.doubtful)
             && match (&self.ring, row.ring) {
                 (Some(known), Some(ring)) => {
                     known.seq == ring.seq
@@ -245,4 +252,9 @@ impl Row {
                 (known, ring) => known.is_none() && ring.is_none(),
             }
     }
+}
+
+/// Whether `marks` stand for exactly these members.
+fn is_marked(members: &[Member], table: &ReachTable, marks: Marks) -> bool {
+    table.marked(marks).eq(members.iter().copied())
 }

@@ -3,7 +3,11 @@
 use std::{cell::RefCell, rc::Rc};
 
 use bytes::{Bytes, BytesMut};
-use protocol::{links::Quality, ring::Guarantee, wire::Frame};
+use protocol::{
+    links::Quality,
+    ring::{Guarantee, PeerChange},
+    wire::Frame,
+};
 use sim::{
     rings::{Case, Fate, Rings},
     seed,
@@ -218,4 +222,33 @@ pub(crate) fn a_late_doubt_costs_a_merge_no_further_ring() {
     });
     rings.finish();
     assert_eq!(rings.monitor.rings(1) - before, 1, "changes");
+}
+
+/// The link between nodes 3 and 4 breaks, which node 4 notices late. Node 3 cannot hear that node 4 has
+/// formed a ring of its own, and refuses node 1's rings for a while. After each refusal, node 1 gathers
+/// again, with other doubts.
+pub(crate) fn doubts_do_not_prolong_the_wait_for_a_missing_link() {
+    let time_to_next_ring = |qualities: [Quality; 2]| {
+        let mut rings = Rings::formed(&Case::of(4));
+        let (began, second) = (rings.now(), rings.member(2).node);
+        rings.fault(|passing| match (passing.from, passing.to) {
+            (3, 4) | (4, 3) => Fate::Lose,
+            _ => Fate::Pass,
+        });
+        rings.links_report(3, 4, PeerChange::Down);
+        rings.run_for(ms(250));
+        rings.links_report(4, 3, PeerChange::Down);
+        let is_old = |rings: &Rings| rings.monitor.members(1).len() == 4;
+        for quality in qualities.into_iter().cycle().take(100) {
+            rings.with(1, |ring, now| ring.handle_quality(now, second, quality));
+            if rings.run_while(ms(70), is_old).is_some() {
+                break;
+            }
+        }
+        assert_eq!(rings.monitor.members(1), [1, 2, 3]);
+        rings.now().since(began)
+    };
+    let plain = time_to_next_ring([Quality::Good; 2]);
+    let doubted = time_to_next_ring([Quality::Doubtful, Quality::Good]);
+    assert!(doubted < plain + ms(100), "{doubted:?}, not {plain:?}");
 }
