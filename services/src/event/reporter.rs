@@ -168,8 +168,7 @@ impl Reporter {
                 let is_refused = refused.is_some_and(|at| now.since(at) <= HELLO_MAX);
                 let last_sign = match causes::peer_loss(cause) {
                     PeerLoss::OneWay => to(node).filter_map(|link| link.answered).max(),
-                    PeerLoss::Silent => to(node).filter_map(|link| link.heard).max(),
-                    PeerLoss::Unreachable if !is_refused => {
+                    PeerLoss::Silent | PeerLoss::Unreachable => {
                         to(node).filter_map(|link| link.heard).max()
                     }
                     _ => None,

@@ -149,6 +149,31 @@ fn a_one_way_cut_is_not_dated_from_an_earlier_crash() {
 }
 
 #[test]
+fn a_closed_port_is_not_dated_from_an_earlier_cut() {
+    let faults = vec![
+        on_paths(
+            FaultKind::Cut,
+            &[(1, 3), (2, 3), (3, 1), (3, 2)],
+            6_000,
+            19_250,
+        ),
+        Fault::new(FaultKind::Crash, [1], 13_250, 20_500),
+    ];
+    let plan = Plan {
+        has_notifiers: false,
+        ..cluster(3, Timing::migrated, faults)
+    };
+    holds(&plan, 23_050, |events| {
+        let stalled = loss(events, 2, 3, PeerLoss::Silent);
+        let closed = loss(events, 2, 1, PeerLoss::Unreachable);
+        // Node 1 has shared the timeout of the stall that node 3 began.
+        stalled
+            .zip(closed)
+            .is_some_and(|(stalled, closed)| closed.time_ms < stalled.time_ms + 6_000)
+    });
+}
+
+#[test]
 fn a_low_mtu_is_not_dated_from_an_earlier_one_way_cut() {
     let faults = vec![
         on_paths(FaultKind::Cut, &[(1, 2)], 6_000, 8_600),
