@@ -267,7 +267,10 @@ fn a_scheduler_that_crashes_on_the_configuration_resets_no_node() -> Outcome {
             "crm_resource --resource dependent --utilization --set-parameter cpu --parameter-value {value}"
         )
     };
-    let balance = "crm_attribute --name placement-strategy --update balanced";
+    // An election waits in vain for the vote of a controller that was respawned after it began. With
+    // the default timeout of two minutes, sbd would reset that node, whichever daemon it runs.
+    let balance = "crm_attribute --name election-timeout --update 2s && \
+                   crm_attribute --name placement-strategy --update balanced";
     testbed
         .machines
         .run(1, &format!("{balance} && {}", set_value("many")));
