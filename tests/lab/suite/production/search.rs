@@ -267,8 +267,8 @@ fn a_scheduler_that_crashes_on_the_configuration_resets_no_node() -> Outcome {
             "crm_resource --resource dependent --utilization --set-parameter cpu --parameter-value {value}"
         )
     };
-    // An election waits in vain for the vote of a controller that was respawned after it began. With
-    // the default timeout of two minutes, sbd would reset that node, whichever daemon it runs.
+    // An election waits in vain for the vote of a controller that was respawned after it began. By
+    // default that lasts 20 s, and sbd can reset a node meanwhile, as with corosync.
     let balance = "crm_attribute --name election-timeout --update 2s && \
                    crm_attribute --name placement-strategy --update balanced";
     testbed
