@@ -112,6 +112,7 @@ impl Arbiter {
         self.kill();
         let mut command = host::enter(network, None);
         command
+            .args(daemons_priority())
             .arg(program("corosync-arbiter"))
             .args(["serve", "--state-dir"])
             .arg(&self.directory);
@@ -129,6 +130,21 @@ impl Arbiter {
     #[must_use]
     pub fn log(&self) -> String {
         fs::read_to_string(self.directory.with_extension("log")).unwrap_or_default()
+    }
+}
+
+/// The start of a command line that runs a program at the daemons' real-time priority, where that is
+/// permitted. An arbiter has a machine of its own, so busy daemons of other tests must not starve it.
+fn daemons_priority() -> &'static [&'static str] {
+    const REAL_TIME: &[&str] = &["chrt", "--rr", "99"];
+    let probe = Command::new(REAL_TIME[0])
+        .args(&REAL_TIME[1..])
+        .arg("true")
+        .output();
+    if probe.expect("run chrt").status.success() {
+        REAL_TIME
+    } else {
+        &[]
     }
 }
 
