@@ -332,8 +332,18 @@ mod tests {
         let examples = examples()
             .into_iter()
             .map(|(message, _)| message.send().head);
-        samples::check_bytes("wire/change", &[1], examples, |bytes| {
-            Some(ChangeMessage::decode(bytes)?.send().head.into())
-        });
+        let recode = |bytes: &[u8]| Some(ChangeMessage::decode(bytes)?.send().head.into());
+        samples::check_bytes("wire/change", &[1], examples, recode);
+        let deferred = ChangeMessage::Reload {
+            number: 9,
+            proposal: None,
+            may_defer: Some(true),
+        };
+        samples::check_bytes(
+            "wire/v3/deferred-reload",
+            &[],
+            [deferred.send().head],
+            recode,
+        );
     }
 }

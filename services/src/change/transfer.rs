@@ -769,11 +769,15 @@ mod tests {
                 bytes: Bytes::from_static(b"text"),
             }),
         ];
-        samples::check_bytes(
-            "wire/config-sync",
-            &[1],
-            examples.map(|note| note.encode()),
-            |bytes| Some(codec::decode::<Note>(bytes).ok()?.encode().into()),
-        );
+        let recode = |bytes: &[u8]| Some(codec::decode::<Note>(bytes).ok()?.encode().into());
+        let examples = examples.map(|note| note.encode());
+        samples::check_bytes("wire/config-sync", &[1], examples, recode);
+        let skipping = Note::News(FileNews {
+            digest: 1,
+            version: 9,
+            agreement: Agreement::default(),
+            skipped_from: Some(2),
+        });
+        samples::check_bytes("wire/v3/skipped-news", &[], [skipping.encode()], recode);
     }
 }

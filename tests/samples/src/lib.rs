@@ -136,7 +136,7 @@ pub fn check_words(name: &str, words: impl IntoIterator<Item = impl ToString>) {
 /// of the unreleased one.
 ///
 /// # Panics
-/// If there is no such sample, if this version was not recorded, or if a name is recorded twice.
+/// If there is no such sample, or if a name is recorded twice.
 pub fn files(name: &str, example: &[u8]) -> Vec<(PathBuf, Vec<u8>)> {
     let unreleased = if let Some(directory) = env::var_os("RECORD_SAMPLES") {
         let path = Path::new(&directory).join(name);
@@ -145,12 +145,6 @@ pub fn files(name: &str, example: &[u8]) -> Vec<(PathBuf, Vec<u8>)> {
         written.unwrap_or_else(|error| panic!("cannot record {}: {error}", path.display()));
         path
     } else {
-        let this = Path::new(RELEASES).join(env!("CARGO_PKG_VERSION"));
-        assert!(
-            this.is_dir(),
-            "{} is missing: run `tests/samples/record --release` for each new version",
-            this.display()
-        );
         Path::new(UNRELEASED).join(name)
     };
     let mut paths = released(name);

@@ -335,6 +335,11 @@ fn a_deeply_nested_text_is_refused_on_the_threads_that_check_it() {
 
 #[test]
 fn agreements_of_earlier_releases_are_read() {
+    check_agreement("agreed.txt", None);
+    check_agreement("agreed-skipped.txt", Some(5));
+}
+
+fn check_agreement(name: &str, skipped_from: Option<u64>) {
     let mut node = Node::new();
     let mut config = Config::clone(node.reload.running());
     config.text = "[totem]\ntoken = 900\n".into();
@@ -347,7 +352,7 @@ fn agreements_of_earlier_releases_are_read() {
         seq: 2,
         rep: 3,
         round: 4,
-        skipped_from: None,
+        skipped_from,
     });
     let file = InstalledFile {
         agreement,
@@ -357,7 +362,7 @@ fn agreements_of_earlier_releases_are_read() {
         .handle_request(FileRequest::RecordAgreement(file));
     node.run();
     let records = node.path("corosync.toml.agreed");
-    for (_, sample) in samples::files("agreed.txt", &fs::read(&records).unwrap()) {
+    for (_, sample) in samples::files(name, &fs::read(&records).unwrap()) {
         fs::write(&records, sample).unwrap();
         assert_eq!(restart(&mut node).agreement, agreement);
     }

@@ -1,7 +1,4 @@
-//! The upgrade of two nodes and their arbiter, in the order of the changelog.
-//!
-//! A node need not understand an arbiter of another release. So while one node restarts, the other
-//! one must have the release of the arbiter.
+//! The upgrade of two nodes and their arbiter. Each release understands the arbiter of the other.
 
 use std::{
     fs::{self, File},
@@ -20,37 +17,67 @@ use lab::{
 use super::{load::Load, with_last_release};
 
 pub(super) fn tests() -> Vec<Test> {
-    system_tests![[Need::Libquorum] one_node_then_the_arbiter_then_the_other_node_keeps_quorum]
+    system_tests![
+        [Need::Libquorum] the_arbiter_and_then_the_nodes_are_upgraded_with_quorum,
+        [Need::Libquorum] the_nodes_and_then_the_arbiter_are_upgraded_with_quorum,
+    ]
 }
 
-fn one_node_then_the_arbiter_then_the_other_node_keeps_quorum() -> Outcome {
+fn the_arbiter_and_then_the_nodes_are_upgraded_with_quorum() -> Outcome {
     with_last_release(|spec| {
-        let daemon = spec.build.clone().expect("it is that of the last release");
-        let old_arbiter = daemon.with_file_name(ARBITER);
-        let mut load = Load::start(Cluster::start(Spec { nodes: 2, ..spec }));
-        invite(&load.cluster, &old_arbiter);
-        let arbiter = serve(&load.cluster, &old_arbiter);
-        await_vote(&mut load, 2, true);
-
-        load.upgrade(1);
-
-        // An arbiter that has just started only renews grants. Once node 1 has none, a vote shows
-        // that the arbiter makes new ones.
-        drop(arbiter);
-        await_vote(&mut load, 1, false);
-        let _arbiter = serve(&load.cluster, &sandbox::program(ARBITER));
-        await_vote(&mut load, 1, true);
-
-        load.upgrade(2);
-
-        // Node 2 has just been away, so it is the first that has to take over.
-        for (victim, survivor) in [(1, 2), (2, 1)] {
-            await_vote(&mut load, survivor, true);
-            load.crash(victim);
-        }
-        // With the arbiter's vote, one node is enough for quorum.
-        load.finish(1);
+        let (mut load, old) = start(spec);
+        let _arbiter = upgrade_arbiter(&mut load, old);
+        upgrade_nodes(&mut load);
+        fail_over(load);
     })
+}
+
+fn the_nodes_and_then_the_arbiter_are_upgraded_with_quorum() -> Outcome {
+    with_last_release(|spec| {
+        let (mut load, old) = start(spec);
+        upgrade_nodes(&mut load);
+        let _arbiter = upgrade_arbiter(&mut load, old);
+        fail_over(load);
+    })
+}
+
+/// Starts two nodes and an arbiter of the last release.
+fn start(spec: Spec) -> (Load, Process) {
+    let daemon = spec.build.clone().expect("it is that of the last release");
+    let program = daemon.with_file_name(ARBITER);
+    let mut load = Load::start(Cluster::start(Spec { nodes: 2, ..spec }));
+    invite(&load.cluster, &program);
+    let arbiter = serve(&load.cluster, &program);
+    await_vote(&mut load, 1, true);
+    (load, arbiter)
+}
+
+fn upgrade_nodes(load: &mut Load) {
+    for (node, other) in [(1, 2), (2, 1)] {
+        await_vote(load, other, true);
+        load.upgrade(node);
+    }
+    await_vote(load, 2, true);
+}
+
+fn upgrade_arbiter(load: &mut Load, old: Process) -> Process {
+    // An arbiter that has just started only renews grants. Once the nodes have none, a vote shows
+    // that the arbiter makes new ones.
+    drop(old);
+    for node in [1, 2] {
+        await_vote(load, node, false);
+    }
+    serve(&load.cluster, &sandbox::program(ARBITER))
+}
+
+/// Node 2 was away last, so it is the first that has to take over.
+fn fail_over(mut load: Load) {
+    for (victim, survivor) in [(1, 2), (2, 1)] {
+        await_vote(&mut load, survivor, true);
+        load.crash(victim);
+    }
+    // With the arbiter's vote, one node is enough for quorum.
+    load.finish(1);
 }
 
 /// Adds an arbiter to the cluster, and lets `program` store its invitation.
