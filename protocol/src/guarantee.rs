@@ -15,8 +15,7 @@ pub struct Assurance {
     /// At every member.
     pub guarantee: Guarantee,
     /// At its sender, it also waits until all other members have delivered it, or the ring has ended.
-    /// Only the sender knows that. It is ignored in a ring without
-    /// [`Terms::RECEIPTS`](crate::wire::Terms::RECEIPTS).
+    /// Only the sender knows that.
     pub needs_receipt: bool,
 }
 

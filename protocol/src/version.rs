@@ -1,8 +1,9 @@
 //! Versions of the protocol between nodes.
 //!
 //! A version covers everything that nodes send to each other: link frames, frames of the ring, and
-//! messages of the services. A release speaks its own version and the one before, so that a cluster
-//! can be upgraded node by node. Two nodes that have no version in common do not form a ring.
+//! messages of the services. A release also speaks the newest version of the release before it, so
+//! that a cluster can be upgraded node by node.
+//! Two nodes that have no version in common do not form a ring.
 //!
 //! `docs/internals/protocol.md`, section 11, explains when to raise the version, and this crate's
 //! README how to extend the protocol without raising it.
@@ -21,7 +22,7 @@ pub struct Versions {
 impl Versions {
     /// The versions of this release.
     pub const OURS: Self = Self {
-        oldest: 2,
+        oldest: 3,
         newest: 3,
     };
 

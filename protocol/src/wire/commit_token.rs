@@ -102,8 +102,8 @@ impl Terms {
     /// this feature would request these frames again at once.
     pub const ACCELERATED: u32 = 1;
 
-    /// The token carries [receipts](super::Token::receipts). Members without this feature would drop
-    /// them.
+    /// The token carries [receipts](super::Token::receipts). Protocol version 3 requires this bit in
+    /// each offer: a node of 0.1.0 asks for no receipts in a ring without it.
     pub const RECEIPTS: u32 = 2;
 
     /// The terms that both members support.
@@ -118,11 +118,6 @@ impl Terms {
     /// Whether [`Self::ACCELERATED`] is offered.
     pub const fn accelerated(self) -> bool {
         self.features & Self::ACCELERATED != 0
-    }
-
-    /// Whether [`Self::RECEIPTS`] is offered.
-    pub const fn has_receipts(self) -> bool {
-        self.features & Self::RECEIPTS != 0
     }
 }
 

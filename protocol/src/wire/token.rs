@@ -68,8 +68,7 @@ pub struct Token {
     /// The time of a rotation without load, from which all members derive the same target. Zero
     /// before the first measurement.
     pub unloaded: Duration,
-    /// For each member that has asked: how far the members after it have all delivered. Only in a
-    /// ring with [`Terms::RECEIPTS`](super::Terms::RECEIPTS).
+    /// For each member that has asked: how far the members after it have all delivered.
     pub receipts: BTreeMap<NodeId, Seq>,
 }
 

@@ -85,10 +85,9 @@ impl Installed {
         self.queue.insert(head, frame);
     }
 
-    /// Makes this node's frame at `seq` wait for a receipt, if there are other members, and all of
-    /// them sign it.
+    /// Makes this node's frame at `seq` wait for a receipt, if there are other members.
     pub(crate) fn expect_receipt(&mut self, seq: Seq) {
-        if self.members.len() > 1 && self.terms.has_receipts() {
+        if self.members.len() > 1 {
             self.receipts.expect(seq);
         }
     }
@@ -140,8 +139,8 @@ mod tests {
     use crate::{identity::BootId, ring_id::RingSeq};
 
     #[test]
-    fn a_frame_waits_for_a_receipt_only_if_other_members_sign_it() {
-        let waits = |nodes, features| {
+    fn a_frame_waits_for_a_receipt_only_if_there_are_other_members() {
+        let waits = |nodes| {
             let nodes = (1..=nodes).filter_map(NodeId::new);
             let boot = BootId(1);
             let members = Vec::from_iter(nodes.map(|node| Member { node, boot }));
@@ -150,13 +149,15 @@ mod tests {
                 rep: members[0].node,
                 nonce: 0,
             };
-            let window = 50;
-            let mut installed = Installed::new(ring, members, Terms { features, window });
+            let terms = Terms {
+                features: Terms::RECEIPTS,
+                window: 50,
+            };
+            let mut installed = Installed::new(ring, members, terms);
             installed.expect_receipt(Seq(1));
             installed.receipts.is_awaited(Seq(1))
         };
-        assert!(waits(2, Terms::RECEIPTS));
-        assert!(!waits(2, Terms::ACCELERATED));
-        assert!(!waits(1, Terms::RECEIPTS));
+        assert!(waits(2));
+        assert!(!waits(1));
     }
 }
