@@ -9,7 +9,7 @@
 use std::{
     os::fd::{AsFd as _, BorrowedFd},
     sync::{
-        Mutex, MutexGuard, OnceLock, PoisonError,
+        Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     thread,
@@ -37,8 +37,8 @@ pub(crate) struct Instance {
     /// The program's context pointer. This library never dereferences it.
     context: AtomicUsize,
     finalized: AtomicBool,
-    /// Whether the daemon takes multicasts without a reply, once it has said so.
-    streams: OnceLock<bool>,
+    /// Whether the daemon has confirmed that this user may send multicasts.
+    may_send: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -90,7 +90,7 @@ impl Instance {
             events: Mutex::new(events),
             context: AtomicUsize::new(0),
             finalized: AtomicBool::new(false),
-            streams: OnceLock::new(),
+            may_send: AtomicBool::new(false),
         })
     }
 
@@ -128,23 +128,10 @@ impl Instance {
         groups: Option<&[Group]>,
         pieces: &[&[u8]],
     ) -> CsError {
-        let (multicast, shape) = match groups {
+        let multicast = match groups {
             Some(groups) if groups.len() > CALL_GROUPS_MAX => return CsError::TooManyGroups,
-            Some(groups) => (
-                Multicast::to(guarantee, groups, pieces),
-                Request::MulticastGroups {
-                    guarantee,
-                    groups: Vec::new(),
-                    message: Bytes::new(),
-                },
-            ),
-            None => (
-                Multicast::joined(guarantee, pieces),
-                Request::MulticastJoined {
-                    guarantee,
-                    message: Bytes::new(),
-                },
-            ),
+            Some(groups) => Multicast::to(guarantee, groups, pieces),
+            None => Multicast::joined(guarantee, pieces),
         };
         if guarantee > GUARANTEE_MAX {
             return CsError::InvalidParam;
@@ -152,40 +139,20 @@ impl Instance {
         if multicast.payload_bytes() > PAYLOAD_BYTES_MAX {
             return CsError::TooBig;
         }
-        let sent = self.may_stream().and_then(|streams| {
-            if streams {
-                let sent = lock(&self.calls).send(&multicast.streamed(), Urgency::Multicast);
-                sent.map(|()| CsError::Ok)
-                    .map_err(|error| self.cause(error))
-            } else {
-                let reply = self.call(&multicast, &shape, Urgency::Multicast)?;
-                Ok(code(&reply))
+        // A multicast gets no reply, so a refusal would go unnoticed.
+        if !self.may_send.load(Ordering::Relaxed) {
+            match self.ask(Request::StreamCheck) {
+                CsError::Ok => self.may_send.store(true, Ordering::Relaxed),
+                error => return error,
             }
-        });
-        sent.unwrap_or_else(|error| error)
-    }
-
-    /// Whether multicasts go without a reply. Fails if this user may not send any.
-    fn may_stream(&self) -> Result<bool, CsError> {
-        if let Some(streams) = self.streams.get() {
-            return Ok(*streams);
         }
-        let streams = match self.ask(Request::StreamCheck) {
-            CsError::Ok => true,
-            // A package upgrade replaces this library, and leaves the old daemon running.
-            CsError::NotSupported => false,
-            error => return Err(error),
-        };
-        Ok(*self.streams.get_or_init(|| streams))
+        let sent = lock(&self.calls).send(&multicast.streamed(), Urgency::Multicast);
+        sent.map_or_else(|error| self.cause(error), |()| CsError::Ok)
     }
 
     /// The id of the local node, and the members of its latest configuration.
     pub(crate) fn membership(&self) -> Result<LocalMembership, CsError> {
-        match self.call(
-            &Request::MembershipGet,
-            &Request::MembershipGet,
-            Urgency::Other,
-        )? {
+        match self.call(&Request::MembershipGet)? {
             Reply::MembershipGet { local, members } => Ok(LocalMembership { local, members }),
             _ => Err(CsError::Library),
         }
@@ -222,22 +189,14 @@ impl Instance {
     }
 
     fn ask(&self, request: Request) -> CsError {
-        self.call(&request, &request, Urgency::Other)
+        self.call(&request)
             .map_or_else(|error| error, |reply| code(&reply))
     }
 
-    /// Sends a request and waits for the reply. `bytes` encodes the request; `request` is of the
-    /// same kind and selects the decoder of the reply.
-    fn call(
-        &self,
-        bytes: &impl Encode,
-        request: &Request,
-        urgency: Urgency,
-    ) -> Result<Reply, CsError> {
+    /// Sends a request and waits for the reply.
+    fn call(&self, request: &Request) -> Result<Reply, CsError> {
         let mut calls = lock(&self.calls);
-        let reply = calls
-            .exchange(bytes, urgency)
-            .map_err(|error| self.cause(error))?;
+        let reply = calls.exchange(request).map_err(|error| self.cause(error))?;
         match message::Reply::decode_evs(request, reply) {
             Ok(message::Reply::Evs(reply)) => Ok(reply),
             Ok(message::Reply::Refused(error)) => Err(error),
@@ -256,8 +215,7 @@ impl Instance {
 }
 
 impl Calls {
-    /// Waits for room while the daemon reads earlier multicasts. Only flow control is an error, as
-    /// with a daemon that replies to each of them.
+    /// Waits for room while the daemon reads earlier multicasts. Only flow control is an error.
     fn send(&mut self, request: &impl Encode, urgency: Urgency) -> Result<(), CsError> {
         loop {
             match self.requests.try_send(request, urgency) {
@@ -269,8 +227,8 @@ impl Calls {
         }
     }
 
-    fn exchange(&mut self, request: &impl Encode, urgency: Urgency) -> Result<Bytes, CsError> {
-        self.send(request, urgency)?;
+    fn exchange(&mut self, request: &Request) -> Result<Bytes, CsError> {
+        self.send(request, Urgency::Other)?;
         let Self { requests, replies } = self;
         loop {
             // A reply ends the wait at once. The timeout on each wait is needed to detect that the

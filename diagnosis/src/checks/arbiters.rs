@@ -39,13 +39,11 @@ pub(super) fn check(timeline: &Timeline<'_>, found: &mut Found) {
     }
 }
 
-/// Whether most arbiters vote for this ring, and list only other nodes. A daemon of an earlier
-/// release reports no record.
+/// Whether most arbiters vote for this ring, and list only other nodes.
 fn is_outdated(local: &NodeState, node: u32) -> bool {
     let arbiters = local.arbiters();
     let omits = |it: &&Arbiter| {
         matches!(it.status, ArbiterStatus::Votes | ArbiterStatus::Behind)
-            && !it.current.is_empty()
             && !it.current.contains(&node)
     };
     let has_votes = local.device().is_some_and(|device| device.votes > 0);

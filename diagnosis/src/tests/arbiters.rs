@@ -32,7 +32,6 @@ fn arbiter(current: &[u32]) -> Arbiter {
 
 #[test]
 fn a_member_could_not_take_over_unless_most_arbiters_list_it() {
-    assert_eq!(pair(&[arbiter(&[])]).findings(), []);
     let [both, first] = [arbiter(&[1, 2]), arbiter(&[1])];
     assert_eq!(
         pair(&[both.clone(), both.clone(), first.clone()]).findings(),

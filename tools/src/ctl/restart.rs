@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use api::{ArbiterStatus, DlmUse};
+use api::DlmUse;
 use clap::Args;
 use corosync_client::admin::{ClientError, Command, Error, ErrorKind, Files, Members, NodeState};
 use diagnosis::printable;
@@ -47,11 +47,6 @@ const REPORT_MAX: Duration = Duration::from_secs(5);
 /// How long to wait for a node's registry entries, so that the servers of two nodes are not missing
 /// at once. It is no error if they stay away: their programs may have ended.
 const ENTRIES_MAX: Duration = Duration::from_secs(5);
-
-/// An arbiter speaks only the protocol of its own release. Between the first node and the others, its
-/// upgrade leaves one node with its vote at any time.
-const ARBITER_IS_NEXT: &str = "has rejoined, but the arbiter answers only the other nodes: if this is \
-                               an upgrade, the arbiter is next, so upgrade and restart it now";
 
 /// How often to ask the members.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -329,10 +324,7 @@ fn wait(daemon: &Daemon, target: &Target, rest: &[u32], as_json: bool) -> Result
                 && !has_device_vote(&all.local, state.node);
             if let Some(found) = missing(&all, target) {
                 lack = found;
-                if awaits_device && is_ignored_by_arbiter(state, &all) {
-                    lack = format!("{label} {ARBITER_IS_NEXT}");
-                    tell(ARBITER_IS_NEXT.to_owned())?;
-                } else if awaits_device {
+                if awaits_device {
                     tell("has rejoined, and waits for the vote of the quorum device".to_owned())?;
                 }
             } else if let Some(groups) = absent_groups(daemon, target) {
@@ -366,18 +358,6 @@ fn wait(daemon: &Daemon, target: &Target, rest: &[u32], as_json: bool) -> Result
     ))
 }
 
-/// Whether an arbiter is silent to the node with this `state`, although it answers another member.
-fn is_ignored_by_arbiter(state: &NodeState, all: &Members) -> bool {
-    let mut silent = state
-        .arbiters()
-        .iter()
-        .filter(|it| it.status == ArbiterStatus::Silent);
-    silent.any(|arbiter| {
-        let mut seen = all.states().flat_map(NodeState::arbiters);
-        seen.any(|it| it.addresses == arbiter.addresses && it.status.answers())
-    })
-}
-
 /// What the cluster still lacks after a restart.
 fn missing(all: &Members, target: &Target) -> Option<String> {
     let now = &all.local;
@@ -397,16 +377,10 @@ fn missing(all: &Members, target: &Target) -> Option<String> {
             .find(|node| has(before, **node) && !has(now, **node))?;
         Some(now.label(*node))
     };
-    // corosync-qdevice restarts with the daemon, and has to connect to its server again. An arbiter
-    // that was upgraded meanwhile no longer votes for the nodes that are still to restart.
-    let with_device = if now.arbiters().is_empty() {
-        &members[..]
-    } else {
-        &[target.before.node]
-    };
+    // corosync-qdevice restarts with the daemon, and has to connect to its server again.
     lost(members, has_vote)
         .map(|label| format!("{label} has no vote: `corosyncctl quorum explain` there shows why"))
-        .or_else(|| lost(with_device, has_device_vote).map(|label| without_device(now, &label)))
+        .or_else(|| lost(members, has_device_vote).map(|label| without_device(now, &label)))
 }
 
 /// The former groups of the node that it is not known to have rejoined, as a list.
