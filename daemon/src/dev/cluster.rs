@@ -240,6 +240,10 @@ impl LocalCluster {
             self.port,
             self.instance(node)
         );
+        if !rustix::process::geteuid().is_root() {
+            // An ordinary user gets neither, and `doctor` would warn of that.
+            text += "sched_rr = false\nlock_memory = false\n";
+        }
         text += "\n[quorum]\nprovider = \"corosync_votequorum\"\n";
         text += quorum;
         for node in self.nodes() {
