@@ -149,6 +149,8 @@ pub enum Need {
     /// [`Containers`](containers::Containers) whose machines have these Debian packages in addition
     /// to the base system.
     Machines(&'static [&'static str]),
+    /// The real root user, who can become other users.
+    OtherUsers,
     /// These Debian packages.
     Packages(&'static [&'static str]),
 }
@@ -208,6 +210,7 @@ impl Need {
             }
             Self::CCompiler => (which("gcc") && which("pkg-config"), "gcc pkg-config"),
             Self::RustCorosync => return Self::Libcfg.missing(),
+            Self::OtherUsers => (has_all_users(), "(root: it runs as other users)"),
             Self::Valgrind => (which("valgrind"), "valgrind"),
             Self::Browser => (which("chromium-headless-shell"), "chromium-headless-shell"),
             Self::Prometheus => (which("promtool") && which("curl"), "prometheus curl"),

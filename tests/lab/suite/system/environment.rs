@@ -6,6 +6,7 @@ mod congestion;
 mod links;
 mod machine;
 mod mtu;
+mod old_kernel;
 mod state_dir;
 
 pub(crate) fn tests() -> Vec<Test> {
@@ -14,6 +15,7 @@ pub(crate) fn tests() -> Vec<Test> {
         links::tests(),
         machine::tests(),
         mtu::tests(),
+        old_kernel::tests(),
         state_dir::tests(),
     ]
     .concat()
