@@ -4,11 +4,12 @@
 
 use std::{
     env, fs,
+    io::{self, Write as _},
     path::PathBuf,
     process::{ExitCode, Stdio},
     sync::{PoisonError, RwLock},
     thread,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use libtest_mimic::{Arguments, Completion, Failed, Trial};
@@ -120,6 +121,7 @@ impl Job {
             .stdout(file.try_clone()?)
             .stderr(file)
             .status()?;
+        note_time(&self.test, start.elapsed())?;
         let output = String::from_utf8_lossy(&fs::read(&log)?).into_owned();
         if !status.success() {
             return Err(format!("{output}{status}").into());
@@ -134,6 +136,13 @@ impl Job {
         let skipped = fs::read_to_string(root.path().join(SKIPPED_FILE));
         Ok(skipped.map_or(Completion::Completed, Completion::ignored_with))
     }
+}
+
+/// Appends a row to `lab-times.tsv`, from which the gate's samples are chosen.
+fn note_time(test: &Test, time: Duration) -> io::Result<()> {
+    let path = sandbox::target_dir().join("lab-times.tsv");
+    let mut file = fs::File::options().create(true).append(true).open(path)?;
+    file.write_all(format!("{:.1}\t{}\n", time.as_secs_f64(), name(test)).as_bytes())
 }
 
 /// Runs one test in this process. A failed test panics.
