@@ -8,14 +8,15 @@ use toml_parser::{
 
 use super::{conf_syntax, scalar};
 use crate::{
-    diagnostic::quoted,
+    diagnostic::{Location, quoted},
     keys::{self, full_name},
     pasted,
 };
 
-/// The cause, if it is a common one. `header` is the line that begins the section, and `column` that
-/// of the error, counted from zero.
-pub(super) fn explain(header: &str, line: &str, column: usize) -> Option<String> {
+/// The cause, if it is a common one. `header` is the line that begins the section, and `line` the one
+/// with the error.
+pub(super) fn explain(header: &str, line: &str, error: &Location) -> Option<String> {
+    let column = error.column - 1;
     let mut tokens = Source::new(line).lex().into_vec();
     tokens.retain(|token| {
         !matches!(
@@ -28,7 +29,7 @@ pub(super) fn explain(header: &str, line: &str, column: usize) -> Option<String>
     let is_closed = |text: &&str| text.starts_with(['"', '\'']) && text.ends_with(['"', '\'']);
     let texts = tokens.iter().map(|token| between(token, token));
     // The lexer skips a byte order mark, but only the first line may have one.
-    let mark = (column == 0 && line.starts_with('\u{feff}')).then_some("\u{feff}");
+    let mark = (error.line > 1 && line.starts_with('\u{feff}')).then_some("\u{feff}");
     let mut texts = texts.filter(|text| !is_closed(text)).chain(mark);
     if let Some(character) = texts.find_map(pasted::find) {
         return Some(format!("this line has {character}: type it again"));

@@ -175,7 +175,7 @@ fn report_syntax(lines: &Lines<'_>, problems: &[toml::de::Error], report: &mut R
         report.syntax_error(&start, || {
             let line = lines.line(start.line);
             let section = if header == 0 { "" } else { lines.line(header) };
-            if let Some(cause) = toml_mistakes::explain(section, line, start.column - 1) {
+            if let Some(cause) = toml_mistakes::explain(section, line, &start) {
                 return cause;
             }
             let line = line.trim();

@@ -252,6 +252,7 @@ fn the_layout_of_toml() {
         "to\u{ad}ken = 3000 => an invisible character (U+00AD)",
         "\u{3000}token = 3000 => an invisible character (U+3000)",
         "\u{feff}token = 3000 => an invisible character (U+FEFF)",
+        "token = 3000\n\u{feff}[logging] => an invisible character (U+FEFF)",
         "token ＝ 3000 => a full-width character",
         "; token = 3000 => a comment must begin with `#`",
         "// the timeout => a comment must begin with `#`",
