@@ -309,7 +309,7 @@ pub(super) static TOTEM: Section = Section {
         no_effect("send_join", "joins are sent without a delay").map(MapType::U32),
         no_effect(
             "downcheck",
-            "the daemon always waits until the node's address is available"
+            "the daemon starts without the node's address, and uses it when it comes"
         )
         .map(MapType::U32),
         no_effect(
