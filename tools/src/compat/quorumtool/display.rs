@@ -9,6 +9,7 @@ use corosync_client::{
     quorum::RingId,
     votequorum::{Info, InfoFlags},
 };
+use diagnosis::printable;
 use serde_json::{Value as Json, json};
 
 use crate::{Failure, node_list::Node};
@@ -131,10 +132,10 @@ impl Report {
         }
         // pcs takes all lines after the next heading for nodes, and any text on stderr for a failure.
         if let Some(forced) = &self.forced {
-            writeln!(out, "Forced:           {forced}")?;
+            writeln!(out, "Forced:           {}", printable(forced))?;
         }
         if let Some(waiting) = &self.waiting {
-            writeln!(out, "Waiting:          {waiting}")?;
+            writeln!(out, "Waiting:          {}", printable(waiting))?;
         }
         self.print_members(out, style)
     }
@@ -160,7 +161,7 @@ impl Report {
                 out,
                 "{number} {:>10}{device} {}{local}",
                 member.votes,
-                names(&member.node, style).join(", ")
+                printable(&names(&member.node, style).join(", "))
             )?;
         }
         if let Some(Device {
@@ -177,9 +178,10 @@ impl Report {
             };
             writeln!(
                 out,
-                "{} {cast:>10} {:>10} {name}{rest}",
+                "{} {cast:>10} {:>10} {}{rest}",
                 number(0, style),
-                ""
+                "",
+                printable(name)
             )?;
         }
         Ok(())
@@ -396,6 +398,18 @@ mod tests {
         let text = printed(&report, &Style::default());
         assert!(
             text.ends_with("         0          1            Qdevice\n"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn a_name_cannot_control_the_terminal() {
+        let mut report = report();
+        report.members[0].node.name = Some("al\u{202e}pha".to_owned());
+        report.waiting = Some("for be\u{1b}ta".to_owned());
+        let text = printed(&report, &Style::default());
+        assert!(
+            text.contains("al pha") && text.contains("for be ta"),
             "{text}"
         );
     }
