@@ -458,6 +458,7 @@ fn dashboard_and_alert_rules_use_only_metrics_that_exist() {
                     "corosync_quorum_device_votes",
                     "corosync_arbiter_up",
                     "corosync_arbiter_record_fault",
+                    "corosync_arbiter_node_current",
                 ]
                 .contains(*name)
             })
