@@ -305,6 +305,14 @@ impl Containers {
         self.machines[index] = None;
     }
 
+    /// Gives a machine that is off the files that it had before its first boot.
+    pub fn reinstall(&self, number: NodeNumber) {
+        let wipe = r#"cd "$1"; umount --recursive "node$2"; rm -r "layers/node$2""#;
+        for script in [wipe, MOUNT] {
+            run(shell(script, &self.directory).arg(number.to_string()));
+        }
+    }
+
     /// A command that runs a shell script on a node, without the host's environment. Its errors are
     /// part of its output. A script that hangs is killed.
     #[must_use]
