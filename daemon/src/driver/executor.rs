@@ -104,6 +104,7 @@ impl<'a> Executor<'a> {
             }
             Effect::Claim { to, datagram } => {
                 self.io.network.arbiters.send(
+                    now,
                     to,
                     &datagram,
                     &self.io.reload.running().cluster.local.bound,

@@ -11,8 +11,8 @@ use smallvec::SmallVec;
 
 use super::network::Network;
 
-/// Signals, threads, clients, two sockets for arbiters, and one for each link.
-const SOURCES_MAX: usize = 5 + LinkId::COUNT;
+/// Signals, threads, clients, arbiters, and one for each link.
+const SOURCES_MAX: usize = 4 + LinkId::COUNT;
 
 /// The sources that have input.
 #[derive(Clone, Copy, Debug)]
@@ -36,10 +36,11 @@ pub(super) fn wait(
     timeout: Option<Duration>,
 ) -> Woken {
     let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
+    let arbiters = network.arbiters.descriptor();
     let all = [signals, threads]
         .into_iter()
         .chain(clients)
-        .chain(network.arbiters.descriptors())
+        .chain(arbiters)
         .chain(network.endpoint.descriptors());
     let mut sources: SmallVec<[PollFd<'_>; SOURCES_MAX]> = all
         .map(|source| PollFd::from_borrowed_fd(source, PollFlags::IN))
@@ -53,11 +54,7 @@ pub(super) fn wait(
     let signals = has_input();
     let threads = has_input();
     let clients = clients.is_some() && has_input();
-    // Each socket takes its result, or the links would get those of the arbiters.
-    let mut arbiters = false;
-    for _ in network.arbiters.descriptors() {
-        arbiters |= has_input();
-    }
+    let arbiters = arbiters.is_some() && has_input();
     Woken {
         signals,
         threads,

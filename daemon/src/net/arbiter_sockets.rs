@@ -1,188 +1,195 @@
 //! The sockets for claims to arbiters. They have ephemeral ports, because only the node begins an
 //! exchange.
+//!
+//! Each path has sockets of its own, because datagrams that wait for a hung network card fill the
+//! buffer of their socket. And like a TCP client, a node tries again from a new port when it gets no
+//! answer: NAT and firewalls keep a dead flow for as long as its claims refresh it.
 
 use std::{
     io,
-    net::{IpAddr, SocketAddr, UdpSocket},
-    os::fd::{AsFd, BorrowedFd},
+    mem::MaybeUninit,
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
+    os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd},
+    time::Duration,
 };
 
-use nix::sys::socket::{setsockopt, sockopt::UdpGroSegment};
 use protocol::{
-    arbiter::{ArbiterKeyId, DATAGRAM_BYTES_MAX},
+    Instant,
+    arbiter::{ArbiterKeyId, DATAGRAM_BYTES_MAX, LEASE},
     links::Addresses,
 };
-use quinn_udp::{Transmit, UdpSockRef, UdpSocketState};
-use socket2::SockRef;
+use rustix::{
+    event::epoll::{self, CreateFlags, EventData, EventFlags},
+    time::Timespec,
+};
 use tracing::debug;
 
-use super::{bind_udp_for, filter};
+use super::{bind_udp, filter};
 
-/// One socket for each IP version, opened by the first claim that needs it.
+/// The flows to all arbiters, each opened by the first claim that needs it.
 #[derive(Debug, Default)]
-pub(crate) struct ArbiterSockets([Option<ClaimSocket>; 2]);
-
-#[derive(Debug)]
-struct ClaimSocket {
-    socket: UdpSocket,
-    state: UdpSocketState,
-    /// The keys of the latest claims, newest first. The kernel drops datagrams that name others.
-    keys: Vec<ArbiterKeyId>,
+pub(crate) struct ArbiterSockets {
+    /// Oldest first.
+    flows: Vec<Flow>,
+    /// Has the sockets of all flows, so that their number does not slow down each turn of the loop.
+    epoll: Option<OwnedFd>,
 }
 
-/// The arbiters of two files, while one replaces the other.
-const KEYS_MAX: usize = 2 * config::arbiters::ARBITERS_MAX;
+/// One way to one arbiter.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+struct Path {
+    key: ArbiterKeyId,
+    /// With port 0.
+    source: SocketAddr,
+    destination: SocketAddr,
+}
 
-/// The most datagrams that one turn of the loop reads from a socket.
-const BATCH_MAX: usize = 16;
+/// The datagrams on a path from one port.
+#[derive(Debug)]
+struct Flow {
+    path: Path,
+    socket: UdpSocket,
+    sent_at: Instant,
+    /// When the first claim since the last answer was sent.
+    unanswered_since: Option<Instant>,
+}
 
 impl ArbiterSockets {
     /// Sends a claim from the address that the kernel chooses, and from each of the node's `links`:
     /// routing rules may give them paths of their own. A claim that cannot be sent is lost, and the
     /// node reports the arbiter's silence.
-    pub(crate) fn send(&mut self, destination: SocketAddr, contents: &[u8], links: &Addresses) {
-        let slot = &mut self.0[usize::from(destination.is_ipv6())];
-        if slot.is_none() {
-            *slot = open(destination)
-                .inspect_err(|error| debug!(%error, "cannot open a socket for the arbiter"))
-                .ok();
-        }
-        let Some(ClaimSocket {
-            socket,
-            state,
-            keys,
-        }) = slot
-        else {
+    pub(crate) fn send(
+        &mut self,
+        now: Instant,
+        destination: SocketAddr,
+        claim: &[u8],
+        links: &Addresses,
+    ) {
+        let Some(key) = ArbiterKeyId::of(claim) else {
             return;
         };
-        if let Some(key) = ArbiterKeyId::of(contents).filter(|key| !keys.contains(key)) {
-            keys.truncate(KEYS_MAX - 1);
-            keys.insert(0, key);
-            if let Err(error) = filter::attach_for_arbiters(socket, keys) {
-                // The former filter would drop this arbiter's answers.
-                debug!(%error, "cannot filter the socket for the arbiter");
-                let _ = SockRef::from(&*socket).detach_filter();
-            }
-        }
-        let is_usable = |ip: &IpAddr| ip.is_ipv6() == destination.is_ipv6() && !ip.is_unspecified();
-        for src_ip in links
-            .iter()
-            .map(|(_, address)| address.ip())
-            .filter(is_usable)
-            .map(Some)
-            .chain([None])
-        {
-            let transmit = Transmit {
+        // A silent flow stays open while its answers could still give a grant: its path may be slow.
+        self.flows.retain(|flow| now.since(flow.sent_at) < LEASE);
+        let any = match destination {
+            SocketAddr::V4(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
+            SocketAddr::V6(_) => SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)),
+        };
+        let is_usable = |it: &SocketAddr| it.is_ipv6() == any.is_ipv6() && it.ip() != any.ip();
+        let sources = links.iter().map(|(_, address)| address).filter(is_usable);
+        for mut source in sources.chain([any]) {
+            source.set_port(0);
+            let path = Path {
+                key,
+                source,
                 destination,
-                ecn: None,
-                contents,
-                segment_size: None,
-                src_ip,
             };
-            if let Err(error) = state.try_send(UdpSockRef::from(&*socket), &transmit) {
-                debug!(%destination, ?src_ip, %error, "claim was not sent");
+            let flow = self.flow(now, path);
+            if let Err(error) = flow.and_then(|flow| flow.send(now, claim)) {
+                debug!(%destination, source = %source.ip(), %error, "claim was not sent");
             }
         }
     }
 
-    /// The descriptors to wait on, for input.
-    pub(crate) fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        self.0.iter().flatten().map(|open| open.socket.as_fd())
+    /// The descriptor to wait on, for input. There is none before the first claim.
+    pub(crate) fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        self.epoll.as_ref().map(AsFd::as_fd)
     }
 
     /// Receives a bounded number of datagrams. Never blocks.
-    pub(crate) fn receive(&self, mut deliver: impl FnMut(&[u8])) {
-        let mut buffer = [0; DATAGRAM_BYTES_MAX];
-        for ClaimSocket { socket, .. } in self.0.iter().flatten() {
-            for _ in 0..BATCH_MAX {
-                let Ok(length) = socket.recv(&mut buffer) else {
-                    break;
-                };
-                deliver(&buffer[..length]);
+    pub(crate) fn receive(&mut self, mut deliver: impl FnMut(&[u8])) {
+        let Some(epoll) = &self.epoll else { return };
+        let mut space = [MaybeUninit::uninit(); SOCKETS_PER_TURN];
+        let Ok((events, _)) = epoll::wait(epoll, &mut space, Some(&Timespec::default())) else {
+            return;
+        };
+        for flow in &mut self.flows {
+            if events.iter().any(|event| event.data.u64() == flow.id()) {
+                flow.receive(&mut deliver);
             }
         }
     }
+
+    /// The oldest flow on this path that is not silent, or else a new one.
+    fn flow(&mut self, now: Instant, path: Path) -> io::Result<&mut Flow> {
+        let is_usable = |flow: &Flow| flow.path == path && !flow.is_silent(now);
+        let index = match self.flows.iter().position(is_usable) {
+            Some(index) => index,
+            None => self.open(now, path).or_else(|error| {
+                // A daemon that is out of descriptors is better off with the old port than with none.
+                let latest = self.flows.iter().rposition(|flow| flow.path == path);
+                latest.ok_or(error)
+            })?,
+        };
+        Ok(&mut self.flows[index])
+    }
+
+    /// Returns the index of the new flow.
+    fn open(&mut self, now: Instant, path: Path) -> io::Result<usize> {
+        let epoll = match &mut self.epoll {
+            Some(epoll) => epoll,
+            none => none.insert(epoll::create(CreateFlags::CLOEXEC)?),
+        };
+        let flow = Flow::open(now, path)?;
+        epoll::add(
+            epoll,
+            &flow.socket,
+            EventData::new_u64(flow.id()),
+            EventFlags::IN,
+        )?;
+        self.flows.push(flow);
+        Ok(self.flows.len() - 1)
+    }
 }
 
-fn open(destination: SocketAddr) -> io::Result<ClaimSocket> {
-    let socket = bind_udp_for(destination)?;
-    let state = UdpSocketState::new(UdpSockRef::from(&socket))?;
-    // That has turned receive offload on, if the kernel has it. The answers to the copies of a
-    // claim arrive back to back, so one read would return them joined, and their tag would not
-    // match.
-    if state.gro_segments() > 1 {
-        setsockopt(&socket, UdpGroSegment, &false)?;
+impl Flow {
+    fn open(now: Instant, path: Path) -> io::Result<Self> {
+        let socket = bind_udp(path.source)?;
+        socket.set_nonblocking(true)?;
+        if let Err(error) = filter::attach_for_arbiter(&socket, path.key) {
+            debug!(%error, "cannot filter the socket for the arbiter");
+        }
+        Ok(Self {
+            path,
+            socket,
+            sent_at: now,
+            unanswered_since: None,
+        })
     }
-    Ok(ClaimSocket {
-        socket,
-        state,
-        keys: Vec::new(),
-    })
+
+    fn id(&self) -> u64 {
+        self.socket.as_raw_fd().cast_unsigned().into()
+    }
+
+    fn is_silent(&self, now: Instant) -> bool {
+        self.unanswered_since
+            .is_some_and(|since| now.since(since) >= SILENCE_MAX)
+    }
+
+    fn send(&mut self, now: Instant, claim: &[u8]) -> io::Result<()> {
+        self.sent_at = now;
+        self.unanswered_since.get_or_insert(now);
+        self.socket.send_to(claim, self.path.destination).map(drop)
+    }
+
+    fn receive(&mut self, deliver: &mut impl FnMut(&[u8])) {
+        let mut buffer = [0; DATAGRAM_BYTES_MAX];
+        for _ in 0..DATAGRAMS_PER_SOCKET {
+            let Ok(length) = self.socket.recv(&mut buffer) else {
+                break;
+            };
+            self.unanswered_since = None;
+            deliver(&buffer[..length]);
+        }
+    }
 }
+
+/// A flow without an answer for this long gets no more claims. That leaves time to renew the grant
+/// from a new port, so that a node that is alone keeps quorum.
+const SILENCE_MAX: Duration = Duration::from_millis(1500);
+
+/// The most that one turn of the loop reads.
+const SOCKETS_PER_TURN: usize = 16;
+const DATAGRAMS_PER_SOCKET: usize = 4;
 
 #[cfg(test)]
-mod tests {
-    use std::net::Ipv4Addr;
-
-    use nix::sys::socket::sockopt::UdpGsoSegment;
-    use rustix::event::{PollFd, PollFlags, Timespec, poll};
-
-    use super::*;
-
-    #[test]
-    fn datagrams_for_other_keys_do_not_reach_the_daemon() {
-        let arbiter = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("loopback is there");
-        let datagram = |key: u64| [&[2][..], &key.to_be_bytes(), &[0; 62]].concat();
-        let mut sockets = ArbiterSockets::default();
-        for key in [7, 8] {
-            let to = arbiter.local_addr().expect("bound");
-            sockets.send(to, &datagram(key), &Addresses::default());
-        }
-        let (_, node) = arbiter.recv_from(&mut [0; 64]).expect("the claim arrives");
-        for key in [9, 7, 8] {
-            arbiter.send_to(&datagram(key), node).expect("sent");
-        }
-        let mut answers = Vec::new();
-        while answers.last() != Some(&datagram(8)) {
-            receive_some(&sockets, &mut answers);
-        }
-        assert_eq!(answers, [datagram(7), datagram(8)]);
-    }
-
-    #[test]
-    fn answers_that_arrive_as_one_packet_are_delivered_one_by_one() {
-        let arbiter = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("loopback is there");
-        let mut sockets = ArbiterSockets::default();
-        sockets.send(
-            arbiter.local_addr().expect("bound"),
-            b"claim",
-            &Addresses::default(),
-        );
-        let (_, node) = arbiter.recv_from(&mut [0; 16]).expect("the claim arrives");
-        // Loopback carries a batch in one piece, as if a network card had merged it.
-        setsockopt(&arbiter, UdpGsoSegment, &3).expect("a socket option");
-        arbiter.send_to(b"onetwo", node).expect("sent");
-
-        let mut answers: Vec<Vec<u8>> = Vec::new();
-        while answers.concat() != b"onetwo" {
-            receive_some(&sockets, &mut answers);
-        }
-        assert_eq!(answers, [b"one", b"two"]);
-    }
-
-    fn receive_some(sockets: &ArbiterSockets, answers: &mut Vec<Vec<u8>>) {
-        let socket = sockets
-            .descriptors()
-            .next()
-            .expect("the claim has opened it");
-        let limit = Timespec {
-            tv_sec: 60,
-            tv_nsec: 0,
-        };
-        assert_eq!(
-            poll(&mut [PollFd::new(&socket, PollFlags::IN)], Some(&limit)),
-            Ok(1)
-        );
-        sockets.receive(|answer| answers.push(answer.to_vec()));
-    }
-}
+mod tests;

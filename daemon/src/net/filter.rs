@@ -48,19 +48,16 @@ pub(super) fn attach(io: &UdpSocket, filter: &PacketFilter) -> std::io::Result<(
     SockRef::from(io).attach_filter(&program(filter.cluster_tag, offset, endings))
 }
 
-/// Lets only datagrams pass that name one of these keys of arbiters. An answer may come from any
-/// address, because of NAT.
-pub(super) fn attach_for_arbiters(io: &UdpSocket, keys: &[ArbiterKeyId]) -> std::io::Result<()> {
+/// Lets only datagrams pass that name this key of an arbiter. An answer may come from any address,
+/// because of NAT.
+pub(super) fn attach_for_arbiter(io: &UdpSocket, key: ArbiterKeyId) -> std::io::Result<()> {
     // The id follows the version. Its last four bytes are enough for a filter that only saves work.
-    let mut program = vec![step(BPF_LD | BPF_W | BPF_ABS, UDP_BYTES + 5)];
-    for key in keys {
-        program.extend([
-            jump(BPF_JEQ, key.0 as u32, 0, 1),
-            step(BPF_RET | BPF_K, ALL),
-        ]);
-    }
-    program.push(step(BPF_RET | BPF_K, 0));
-    SockRef::from(io).attach_filter(&program)
+    SockRef::from(io).attach_filter(&[
+        step(BPF_LD | BPF_W | BPF_ABS, UDP_BYTES + 5),
+        jump(BPF_JEQ, key.0 as u32, 0, 1),
+        step(BPF_RET | BPF_K, ALL),
+        step(BPF_RET | BPF_K, 0),
+    ])
 }
 
 fn step(code: u32, k: u32) -> SockFilter {
