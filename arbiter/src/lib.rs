@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod invitation;
+mod strangers;
 #[cfg(test)]
 mod tests;
 
@@ -22,13 +23,14 @@ use throttle::Throttle;
 use tracing::{info, warn};
 
 pub use self::invitation::{Confirmation, Invitation, InvitationError};
+use self::strangers::Strangers;
 
 /// The clusters of one arbiter. Only an invitation adds one, so datagrams cannot make its memory
 /// grow without bound.
 #[derive(Debug, Default)]
 pub struct Arbiter {
     clusters: BTreeMap<ArbiterKeyId, Cluster>,
-    strangers: Throttle<Instant>,
+    strangers: Strangers,
     /// A write has become due since the last [`Self::take_new_write`].
     has_new_write: bool,
 }
@@ -80,6 +82,7 @@ impl Arbiter {
                 let current = records.remove(&key).unwrap_or_default();
                 info!(cluster = invitation.cluster(), %key, current = ?ids(&current), "serving a cluster");
                 self.has_new_write = true;
+                self.strangers.forget(key);
                 Cluster {
                     invitation: invitation.clone(),
                     grants: Grants::new(instance, now, current),
@@ -154,7 +157,7 @@ impl Arbiter {
         let from = SocketAddr::new(path.peer.ip().to_canonical(), path.peer.port());
         if let Some((key, version)) = ArbiterKeyId::of_other(datagram) {
             let cluster = self.clusters.get(&key)?.invitation.cluster();
-            let suppressed = self.strangers.admit(now, ())?;
+            let suppressed = self.strangers.admit(now, key, Some(version))?;
             warn!(
                 %from, cluster, version, suppressed,
                 "ignoring another protocol version: upgrade the node or this arbiter, whichever is older"
@@ -163,7 +166,7 @@ impl Arbiter {
         }
         let key = ArbiterKeyId::of(datagram)?;
         let Some(cluster) = self.clusters.get_mut(&key) else {
-            if let Some(suppressed) = self.strangers.admit(now, ()) {
+            if let Some(suppressed) = self.strangers.admit(now, key, None) {
                 warn!(
                     %from, %key, suppressed,
                     "ignoring an unknown cluster: `corosync-arbiter join` adds one"
