@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 mod join;
+mod port;
 mod record_file;
 mod service;
 mod store;

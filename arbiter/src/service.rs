@@ -4,26 +4,24 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
-    env,
-    io::{self, IoSliceMut},
-    net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
+    env, io,
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
     sync::{Arc, Condvar, Mutex, MutexGuard},
     thread,
     time::{self, Duration},
 };
 
-use arbiter::{Arbiter, Invitation, RecordWrite, ReturnPath};
+use arbiter::{Arbiter, Invitation, RecordWrite};
 use protocol::{
     Instant,
     arbiter::{ArbiterKeyId, PORT, Side},
 };
-use quinn_udp::{RecvMeta, Transmit, UdpSocketState};
-use rustix::event::{PollFd, PollFlags, poll};
-use socket2::{Domain, Socket, Type};
+use throttle::Throttle;
 use tracing::{error, info, warn};
 use zeroize::Zeroizing;
 
 use crate::{
+    port::Port,
     record_file::RecordError,
     store::{RecordFault, Store, Stored},
 };
@@ -34,14 +32,13 @@ const VARIABLE: &str = "COROSYNC_ARBITER_INVITATIONS";
 /// How soon `join` and `leave` take effect.
 const SCAN_PERIOD: Duration = Duration::from_secs(1);
 
-/// The arbiter with its clock and its socket. The clock is read under the lock, so that the arbiter
+/// The arbiter with its clock and its port. The clock is read under the lock, so that the arbiter
 /// never sees it go backwards.
 struct Service {
     arbiter: Mutex<Arbiter>,
     write_due: Condvar,
     origin: time::Instant,
-    socket: UdpSocket,
-    socket_state: UdpSocketState,
+    port: Port,
 }
 
 const NOT_POISONED: &str = "no thread panics with this lock";
@@ -79,18 +76,6 @@ impl Service {
                 .0;
         }
     }
-
-    fn send(&self, path: ReturnPath, contents: &[u8]) {
-        let answer = Transmit {
-            destination: path.peer,
-            ecn: None,
-            contents,
-            segment_size: None,
-            src_ip: path.local,
-        };
-        // The node asks again.
-        let _ = self.socket_state.try_send((&self.socket).into(), &answer);
-    }
 }
 
 pub(crate) fn run(store: Store, listen: Option<SocketAddr>) -> Result<Infallible, String> {
@@ -106,26 +91,25 @@ pub(crate) fn run(store: Store, listen: Option<SocketAddr>) -> Result<Infallible
     let lock = store.lock().map_err(|error| store.explain(&error))?;
     let _lock =
         lock.ok_or_else(|| format!("another corosync-arbiter already serves {directory}"))?;
-    let socket = match listen {
-        Some(address) => bind(address),
+    let port = match listen {
+        Some(address) => Port::bind(address),
         // The kernel may have no IPv6.
-        None => bind((Ipv6Addr::UNSPECIFIED, PORT).into())
-            .or_else(|_| bind((Ipv4Addr::UNSPECIFIED, PORT).into())),
+        None => Port::bind((Ipv6Addr::UNSPECIFIED, PORT).into())
+            .or_else(|_| Port::bind((Ipv4Addr::UNSPECIFIED, PORT).into())),
     };
-    let port = listen.map_or_else(|| format!("UDP port {PORT}"), |address| address.to_string());
-    let socket = socket.map_err(|error| format!("cannot listen on {port}: {error}"))?;
-    info!(version = env!("CARGO_PKG_VERSION"), "listening on {port}");
+    let name = listen.map_or_else(|| format!("UDP port {PORT}"), |address| address.to_string());
+    let port = port.map_err(|error| format!("cannot listen on {name}: {error}"))?;
+    info!(version = env!("CARGO_PKG_VERSION"), "listening on {name}");
 
-    serve(store, given, socket).map_err(|error| format!("cannot serve {port}: {error}"))
+    serve(store, given, port).map_err(|error| format!("cannot serve {name}: {error}"))
 }
 
-fn serve(store: Store, given: Vec<Invitation>, socket: UdpSocket) -> io::Result<Infallible> {
+fn serve(store: Store, given: Vec<Invitation>, port: Port) -> io::Result<Infallible> {
     let service = Arc::new(Service {
         arbiter: Mutex::default(),
         write_due: Condvar::new(),
         origin: time::Instant::now(),
-        socket_state: UdpSocketState::new((&socket).into())?,
-        socket,
+        port,
     });
     let disk = store.clone();
     let writer = Arc::clone(&service);
@@ -133,15 +117,6 @@ fn serve(store: Store, given: Vec<Invitation>, socket: UdpSocket) -> io::Result<
     let watched = Arc::clone(&service);
     thread::Builder::new().spawn(move || watch(&store, &given, &watched))?;
     answer(&service)
-}
-
-fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
-    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
-    if address.is_ipv6() {
-        socket.set_only_v6(false)?;
-    }
-    socket.bind(&address.into())?;
-    Ok(socket.into())
 }
 
 fn watch(store: &Store, given: &[Invitation], service: &Service) {
@@ -226,7 +201,8 @@ fn write_records(store: &Store, service: &Service) {
         for (path, answer) in
             service.with(|arbiter, now| arbiter.end_write(now, key, has_succeeded))
         {
-            service.send(path, &answer);
+            // The node asks again.
+            let _ = service.port.send(path, &answer);
         }
         let result = result.map(|()| current).map_err(|error| error.to_string());
         if logged.insert(key, result.clone()).as_ref() == Some(&result) {
@@ -243,38 +219,30 @@ fn write_records(store: &Store, service: &Service) {
 }
 
 fn answer(service: &Service) -> io::Result<Infallible> {
-    let socket = &service.socket;
+    let port = &service.port;
+    let mut log = Throttle::<time::Instant>::default();
     // The kernel may merge the datagrams of one sender.
     let mut buffer = vec![0; 1 << 16];
-    let mut received = [RecvMeta::default()];
     loop {
-        if service
-            .socket_state
-            .recv(
-                socket.into(),
-                &mut [IoSliceMut::new(&mut buffer)],
-                &mut received,
-            )
-            .is_err()
-        {
-            match poll(&mut [PollFd::new(socket, PollFlags::IN)], None) {
-                Ok(_) | Err(rustix::io::Errno::INTR) => continue,
-                Err(error) => return Err(error.into()),
-            }
-        }
-        let RecvMeta {
-            addr: peer,
-            len,
-            stride,
-            dst_ip: local,
-            ..
-        } = received[0];
-        let path = ReturnPath { peer, local };
-        for datagram in buffer[..len].chunks(stride.max(1)) {
-            if let Some(answer) =
+        let (path, datagrams) = port.receive(&mut buffer)?;
+        for datagram in datagrams {
+            let Some(answer) =
                 service.with(|arbiter, now| arbiter.handle_datagram(now, path, datagram))
-            {
-                service.send(path, &answer);
+            else {
+                continue;
+            };
+            // After other errors, the node asks again.
+            let sent = port.send(path, &answer);
+            if sent.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
+                let result = port.renew().and_then(|()| port.send(path, &answer));
+                if let Some(suppressed) = log.admit(time::Instant::now(), ()) {
+                    warn!(
+                        error = result.err().map(tracing::field::display),
+                        suppressed,
+                        "replacing the socket, because its answers are stuck in this machine: check \
+                         the network cards with `tc -s qdisc`"
+                    );
+                }
             }
         }
     }
