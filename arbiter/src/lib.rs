@@ -44,7 +44,8 @@ pub struct ReturnPath {
     pub local: Option<IpAddr>,
 }
 
-/// A record that the caller must store, before it calls [`Arbiter::end_write`].
+/// A record that must be on the disk before the caller reports success to [`Arbiter::end_write`].
+/// An unchanged one is due every few seconds as a check, and need not be written again.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct RecordWrite {
     /// The cluster.
@@ -105,7 +106,7 @@ impl Arbiter {
         std::mem::take(&mut self.has_new_write)
     }
 
-    /// The next write that is due. A changed record comes before a check of the disk.
+    /// The next write that is due. A changed record comes before a check.
     ///
     /// # Errors
     /// None is due before this time.

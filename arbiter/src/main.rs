@@ -2,6 +2,7 @@
 
 #![forbid(unsafe_code)]
 
+mod disk;
 mod join;
 mod port;
 mod record_file;

@@ -1,5 +1,5 @@
-//! `corosync-arbiter serve`: one thread answers claims, one watches the state directory, and one writes
-//! the records. So a slow disk delays no answer.
+//! `corosync-arbiter serve`: one thread answers claims, one watches the state directory, one writes the
+//! records, and one tests the disk. So a slow disk delays no answer.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,6 +21,7 @@ use tracing::{error, info, warn};
 use zeroize::Zeroizing;
 
 use crate::{
+    disk::{Disk, DiskFault},
     port::Port,
     record_file::RecordError,
     store::{RecordFault, Store, Stored},
@@ -111,9 +112,9 @@ fn serve(store: Store, given: Vec<Invitation>, port: Port) -> io::Result<Infalli
         origin: time::Instant::now(),
         port,
     });
-    let disk = store.clone();
+    let disk = Disk::start(store.clone())?;
     let writer = Arc::clone(&service);
-    thread::Builder::new().spawn(move || write_records(&disk, &writer))?;
+    thread::Builder::new().spawn(move || write_records(disk, &writer))?;
     let watched = Arc::clone(&service);
     thread::Builder::new().spawn(move || watch(&store, &given, &watched))?;
     answer(&service)
@@ -191,12 +192,12 @@ fn read_new_records(
     records
 }
 
-fn write_records(store: &Store, service: &Service) {
+fn write_records(mut disk: Disk, service: &Service) {
     // The last result for each cluster, so that the log has only the changes.
     let mut logged = BTreeMap::new();
     loop {
         let RecordWrite { key, current } = service.next_write();
-        let result = store.write_record(key, &current);
+        let result = disk.keep_record(key, &current);
         let has_succeeded = result.is_ok();
         for (path, answer) in
             service.with(|arbiter, now| arbiter.end_write(now, key, has_succeeded))
@@ -204,14 +205,14 @@ fn write_records(store: &Store, service: &Service) {
             // The node asks again.
             let _ = service.port.send(path, &answer);
         }
-        let result = result.map(|()| current).map_err(|error| error.to_string());
+        let result = result.map(|()| current);
         if logged.insert(key, result.clone()).as_ref() == Some(&result) {
             continue;
         }
         match result {
             Ok(current) => info!(%key, nodes = ?arbiter::ids(&current), "these nodes are current"),
-            Err(error) => error!(
-                file = %store.record_path(key).display(), %error,
+            Err(DiskFault { file, error }) => error!(
+                %key, file = %file.display(), %error,
                 "cannot store the record: no half of the cluster can take over"
             ),
         }

@@ -1,10 +1,14 @@
-//! The state directory: the files `KEY-ID.invitation` and `KEY-ID.record` for each cluster. Grants
-//! are never stored.
+//! The state directory: the files `KEY-ID.invitation` and `KEY-ID.record` for each cluster, and one
+//! file for testing the disk. Grants are never stored.
 
 use std::{
+    ffi::OsStr,
     fs::{self, DirBuilder, File},
     io::{self, Read as _, Write as _},
-    os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown},
+    os::unix::{
+        ffi::OsStrExt as _,
+        fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown},
+    },
     path::{Path, PathBuf},
     thread,
     time::Duration,
@@ -12,6 +16,10 @@ use std::{
 
 use arbiter::Invitation;
 use protocol::arbiter::{ArbiterKeyId, Side};
+use rustix::{
+    fs::{Access, Dir, Mode, OFlags},
+    io::Errno,
+};
 use zeroize::Zeroizing;
 
 use crate::record_file::{self, RecordError};
@@ -42,12 +50,14 @@ impl Store {
     /// The content, sorted by cluster name.
     pub(crate) fn read(&self) -> io::Result<Stored> {
         let mut stored = Stored::default();
-        let entries = match fs::read_dir(&self.0) {
+        let directory = match open_to_read(&self.0) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(stored),
-            entries => entries?,
+            directory => directory?,
         };
-        for entry in entries {
-            let path = entry?.path();
+        for entry in Dir::new(directory)? {
+            let path = self
+                .0
+                .join(OsStr::from_bytes(entry?.file_name().to_bytes()));
             if path
                 .extension()
                 .is_some_and(|extension| extension == EXTENSION)
@@ -90,7 +100,7 @@ impl Store {
 
     /// The current nodes of a cluster. There are none without a file.
     pub(crate) fn read_record(&self, key: ArbiterKeyId) -> Result<Side, RecordFault> {
-        let file = match File::open(self.record_path(key)) {
+        let file = match open_to_read(&self.record_path(key)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Side::new()),
             file => file?,
         };
@@ -101,19 +111,26 @@ impl Store {
 
     /// Stores them durably.
     pub(crate) fn write_record(&self, key: ArbiterKeyId, current: &Side) -> io::Result<()> {
-        let mut file = File::options()
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .mode(0o600)
-            .open(self.record_path(key))?;
-        let is_new = file.metadata()?.len() == 0;
-        file.write_all(record_file::encode(key, current).as_bytes())?;
-        file.sync_data()?;
-        if is_new {
-            File::open(&self.0)?.sync_all()?;
-        }
-        Ok(())
+        let text = record_file::encode(key, current);
+        overwrite(&self.record_path(key), text.as_bytes())
+    }
+
+    /// Whether the record has these nodes, and the kernel would permit a change. It writes nothing.
+    pub(crate) fn has_writable_record(&self, key: ArbiterKeyId, current: &Side) -> bool {
+        self.read_record(key).is_ok_and(|read| read == *current)
+            && rustix::fs::access(self.record_path(key), Access::WRITE_OK).is_ok()
+    }
+
+    /// Writes a file of no importance in the same way as a record.
+    pub(crate) fn test_disk(&self) -> io::Result<()> {
+        let path = self.test_path();
+        let text = b"corosync-arbiter writes this file once an hour, to test the disk.\n";
+        // The fault may be in the file itself, such as its owner, so the next test gets a new one.
+        overwrite(&path, text).inspect_err(|_| drop(fs::remove_file(&path)))
+    }
+
+    pub(crate) fn test_path(&self) -> PathBuf {
+        self.0.join("disk-test")
     }
 
     fn remove_record(&self, key: ArbiterKeyId) -> io::Result<()> {
@@ -166,9 +183,38 @@ impl Store {
     }
 }
 
+/// Writes the start of a file, and syncs it. That takes one sync, unless the file is new.
+fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut file = File::options()
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(0o600)
+        .open(path)?;
+    let is_new = file.metadata()?.len() == 0;
+    file.write_all(bytes)?;
+    file.sync_data()?;
+    if is_new {
+        durable::sync_directory(path)?;
+    }
+    Ok(())
+}
+
+/// Opens a file or directory so that reading keeps its access time. The service reads every second,
+/// and some file systems would store each new time.
+fn open_to_read(path: &Path) -> io::Result<File> {
+    let open = |flags| rustix::fs::open(path, flags | OFlags::CLOEXEC, Mode::empty());
+    let descriptor = match open(OFlags::RDONLY | OFlags::NOATIME) {
+        // Only the owner may ask for that.
+        Err(Errno::PERM) => open(OFlags::RDONLY),
+        result => result,
+    };
+    Ok(descriptor?.into())
+}
+
 fn read_file(path: &Path) -> io::Result<Invitation> {
     let mut text = Zeroizing::new(String::with_capacity(2 * invitation::TEXT_BYTES_MAX));
-    File::open(path)?
+    open_to_read(path)?
         .take(invitation::TEXT_BYTES_MAX as u64 + 1)
         .read_to_string(&mut text)?;
     Invitation::from_text(&text).map_err(io::Error::other)

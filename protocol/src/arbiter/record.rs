@@ -54,7 +54,8 @@ pub struct RecordState {
     pub cannot_store: bool,
 }
 
-/// An unchanged record is written again this often, so that a bad disk shows before a failover.
+/// A stored record is due again this often, so that a bad disk shows before a failover. The caller
+/// may report what it knows of the file and the disk then, instead of writing.
 const CHECK_PERIOD: Duration = Duration::from_secs(10);
 
 /// How soon a failed write is repeated.

@@ -205,6 +205,7 @@ fn a_record_that_is_lost_while_no_node_has_quorum_waits_for_a_merge() {
     assert_eq!(world.stored_current(0), [1, 2]);
 }
 
+/// Each check reaches the simulated disk. The real arbiter finds some faults only by its hourly test.
 #[test]
 fn a_disk_that_fails_or_hangs_shows_before_the_failover_and_prevents_it() {
     let faults: [fn(&mut ArbiterDisk); 2] =
