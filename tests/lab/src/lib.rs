@@ -49,8 +49,9 @@ pub use cluster::process::{Ended, Process};
 pub use cluster::{Cluster, Node, NodeNumber, StateFault};
 pub use measurements::{degraded_node, joins, link_trials, quorum_trials, trials};
 pub use network::attack::{Datagram, Injector, PORT, Sniffer, record};
+pub use network::nat::Nat;
 pub use network::{LinkNumber, Namespace, Network, SentPackets};
-pub use stack::{arbiter, dlm, pacemaker, qdevice};
+pub use stack::{arbiter, dlm, pacemaker, podman, qdevice};
 
 /// The limit of a wait for an event that must happen. It is long enough for a machine that is busy
 /// with other work.

@@ -7,6 +7,7 @@
 //! offload.
 
 pub(crate) mod attack;
+pub(crate) mod nat;
 mod relay;
 pub(crate) mod slow_names;
 
@@ -14,7 +15,7 @@ use std::{
     collections::BTreeSet,
     fs::{self, File},
     io::Write as _,
-    net::Ipv4Addr,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
     os::fd::{AsFd as _, AsRawFd as _, OwnedFd},
     process::{Command, Stdio},
     sync::{Mutex, OnceLock},
@@ -295,6 +296,60 @@ impl Network {
         let state = if is_plugged { "up" } else { "down" };
         self.switch
             .enter(|| ip(&format!("link set {} {state}\n", port(0, number))));
+    }
+
+    /// Gives a node another address on a link, in a /24 or /64 network.
+    pub fn add_address(&self, link: LinkNumber, number: NodeNumber, address: IpAddr) {
+        let suffix = if address.is_ipv4() { "24" } else { "64 nodad" };
+        self.node(number)
+            .enter(|| ip(&format!("addr add {address}/{suffix} dev eth{link}\n")));
+    }
+
+    /// The IPv6 address for a node on a link. The node has it only after
+    /// [`add_address`](Self::add_address).
+    #[must_use]
+    pub fn ipv6_address_on(link: LinkNumber, number: NodeNumber) -> Ipv6Addr {
+        Ipv6Addr::new(0xfd77, link.into(), 0, 0, 0, 0, 0, number.into())
+    }
+
+    /// Lets a node's network card stop transmitting, for good. It keeps its carrier and receives,
+    /// and its queue holds 1000 packets, which stay charged to their sockets.
+    ///
+    /// Its neighbours stay resolved, which is the worst case: the kernel would soon drop the packets
+    /// for one that it cannot resolve.
+    pub fn hang_card(&self, link: LinkNumber, number: NodeNumber) {
+        self.node(number).enter(|| {
+            let known =
+                run(Command::new("ip").args(["neigh", "show", "dev", &format!("eth{link}")]));
+            let keep = |line: &str| {
+                let (address, rest) = line.split_once(" lladdr ")?;
+                let mac = rest.split(' ').next()?;
+                Some(format!(
+                    "neigh replace {address} lladdr {mac} dev eth{link}\n"
+                ))
+            };
+            ip(&known.lines().filter_map(keep).collect::<String>());
+        });
+        let qdiscs = format!(
+            "qdisc replace dev eth{link} root handle 1: tbf rate 8bit burst 256 limit 1\n\
+             qdisc replace dev eth{link} parent 1:1 pfifo limit 1000\n"
+        );
+        self.node(number)
+            .enter(|| feed(Command::new("tc").args(["-batch", "-"]), &qdiscs));
+    }
+
+    /// The number of packets in the queue of a card that [hangs](Self::hang_card).
+    ///
+    /// # Panics
+    /// If the output of `tc` has an unknown form.
+    #[must_use]
+    pub fn queued(&self, link: LinkNumber, number: NodeNumber) -> u64 {
+        let arguments = format!("-json -statistics qdisc show dev eth{link} root");
+        let text = self
+            .node(number)
+            .enter(|| run(Command::new("tc").args(arguments.split(' '))));
+        let qdiscs: serde_json::Value = serde_json::from_str(&text).expect("JSON");
+        qdiscs[0]["qlen"].as_u64().expect("a count")
     }
 
     /// Makes a node's own firewall reject the cluster's packets in both directions, or ends that.

@@ -3,4 +3,5 @@
 pub mod arbiter;
 pub mod dlm;
 pub mod pacemaker;
+pub mod podman;
 pub mod qdevice;

@@ -21,7 +21,7 @@ use crate::sandbox::run;
 
 /// Creates an image in the directory `root`, which must be on a file system that overlayfs accepts
 /// for layers.
-pub(super) fn create(root: &Path, names: &[&str]) {
+pub(crate) fn create(root: &Path, names: &[&str]) {
     let installed = Installed::read();
     let packages = installed.closure(names);
     let database = root.join("var/lib/dpkg");

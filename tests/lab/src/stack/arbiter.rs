@@ -12,7 +12,8 @@ use std::{
 };
 
 use crate::{
-    Cluster, Flavour, HANG, Namespace, Network, NodeNumber, Process, Spec, Watch, Watched,
+    Cluster, Flavour, HANG, LinkNumber, Namespace, Network, NodeNumber, Process, Spec, Watch,
+    Watched,
     cluster::host,
     compile, eventually, now_ns,
     qdevice::{Qdevice, Qnetd},
@@ -25,8 +26,8 @@ pub struct Arbiter {
     address: SocketAddr,
     directory: PathBuf,
     process: Option<Process>,
-    /// A library that the service loads first.
-    preload: Option<PathBuf>,
+    /// A library that the service loads first, from its next start.
+    pub preload: Option<PathBuf>,
 }
 
 impl Arbiter {
@@ -213,9 +214,16 @@ impl Pair {
     /// Starts the nodes with these additional lines in their `quorum` section.
     #[must_use]
     pub fn start(quorum: &str) -> Self {
+        Self::with_links(1, quorum)
+    }
+
+    /// The same with this number of networks.
+    #[must_use]
+    pub fn with_links(links: LinkNumber, quorum: &str) -> Self {
         let totem = format!("[quorum]\nprovider = \"corosync_votequorum\"\n{quorum}");
         Self::of(Spec {
             flavour: Flavour::Ours,
+            links,
             token_ms: None,
             totem,
             ..Spec::default()

@@ -3,6 +3,8 @@
 use lab::sandbox::Test;
 
 pub(crate) mod arbiter;
+mod arbiter_disk;
+mod arbiter_paths;
 mod cluster;
 pub(crate) mod damping;
 mod failover;
@@ -14,6 +16,8 @@ mod static_arbiter;
 pub(crate) fn tests() -> Vec<Test> {
     [
         arbiter::tests(),
+        arbiter_disk::tests(),
+        arbiter_paths::tests(),
         cluster::tests(),
         damping::tests(),
         failover::tests(),

@@ -479,7 +479,7 @@ fn measure(tiebreaker: Tiebreaker, trials: usize) -> Vec<(Fault, Failover)> {
 }
 
 /// Waits until `arbiter list` on a node shows these states.
-fn wait_list(pair: &Pair, number: u8, states: &[&str]) {
+pub(super) fn wait_list(pair: &Pair, number: u8, states: &[&str]) {
     let mut list = Value::Null;
     let is_shown = eventually(HANG, || {
         list = serde_json::from_str(&ctl(&pair.cluster, number, &["arbiter", "list", "--json"]))
@@ -494,7 +494,7 @@ fn wait_list(pair: &Pair, number: u8, states: &[&str]) {
     assert!(is_shown.is_some(), "not {states:?}: {list:#}");
 }
 
-fn wait_log(arbiter: &Arbiter, text: &str) {
+pub(super) fn wait_log(arbiter: &Arbiter, text: &str) {
     let is_logged = eventually(HANG, || arbiter.log().contains(text).then_some(()));
     assert!(is_logged.is_some(), "no {text:?}:\n{}", arbiter.log());
 }

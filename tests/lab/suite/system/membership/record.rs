@@ -212,7 +212,7 @@ fn cut_beside_a_hung_disk(winners: &[NodeNumber], losers: &[NodeNumber]) {
     }
 }
 
-fn record_file(arbiter: &Arbiter) -> PathBuf {
+pub(super) fn record_file(arbiter: &Arbiter) -> PathBuf {
     let listed = run(&mut arbiter.command("list"));
     let key = listed.split(' ').next().expect("a word");
     arbiter.directory().join(format!("{key}.record"))
