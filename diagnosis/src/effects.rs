@@ -7,7 +7,9 @@ use api::{EventKind as Kind, NodeEvent};
 use crate::{
     cause::{Cause, Class},
     group::Group,
+    periods::Periods,
     problem::{Effect, EffectKind, Incident, Nodes, Problem},
+    symptom::Symptom,
     time::{Delta, End, SLACK, Time},
     timeline::{Row, Span, Timeline},
 };
@@ -48,8 +50,9 @@ const UNEXPLAINED_GAP: Delta = Delta::seconds(30);
 /// that have no known cause.
 pub(crate) fn add(timeline: &Timeline<'_>, groups: &[Group<'_>], incidents: &mut Vec<Incident>) {
     let mut caused = BTreeMap::<usize, Vec<Span<'_>>>::new();
-    for span in interruptions(timeline, groups) {
-        let index = cause(timeline, groups, &span)
+    let symptoms = Group::index(groups);
+    for span in interruptions(timeline, &symptoms) {
+        let index = cause(timeline, &symptoms, &span)
             .unwrap_or_else(|| unexplained(timeline, &span, incidents));
         caused.entry(index).or_default().push(span);
     }
@@ -70,20 +73,25 @@ pub(crate) fn add(timeline: &Timeline<'_>, groups: &[Group<'_>], incidents: &mut
 }
 
 /// The times in which a ring lacked a member, or a node had no quorum, by their start.
-fn interruptions<'a>(timeline: &Timeline<'a>, groups: &[Group<'_>]) -> Vec<Span<'a>> {
+fn interruptions<'a>(
+    timeline: &Timeline<'a>,
+    symptoms: &Periods<(usize, &Symptom<'_>)>,
+) -> Vec<Span<'a>> {
     let mut spans = timeline.spans(Kind::Ring);
     spans.retain(|span| span.about != span.row.node);
     for mut span in timeline.spans(Kind::QuorumLost) {
         // A paused node records the loss when it resumes, but its lease has expired long before.
         let is_then = |end: Time| (span.row.at - end).abs() < SLACK;
-        let pause = groups.iter().flat_map(|group| &group.symptoms).find(|it| {
+        let then = symptoms.during(span.row.at - SLACK, End::At(span.row.at + SLACK));
+        let pause = then.iter().map(|(_, it)| it).find(|it| {
             it.cause == Cause::Paused && it.from == span.about && it.end.time().is_some_and(is_then)
         });
         // If it has had quorum again since, this is another loss.
-        let mut gains = timeline.rows_of(span.about, Kind::QuorumGained);
+        let is_gain = |row: &Row<'_>| row.kind() == Kind::QuorumGained && row.at < span.row.at;
         if let Some(pause) = pause
             && let expiry = pause.start + timeline.timeout
-            && !gains.any(|gain| (expiry..span.row.at).contains(&gain.at))
+            && let since = timeline.between(span.about, expiry, End::At(span.row.at))
+            && !since.iter().any(is_gain)
         {
             span.row.at = span.row.at.min(expiry);
         }
@@ -95,26 +103,27 @@ fn interruptions<'a>(timeline: &Timeline<'a>, groups: &[Group<'_>]) -> Vec<Span<
 
 /// The index of the group under which a span is listed. Of overlapping faults, that is the last one
 /// before it that could cost its nodes a connection or a vote.
-fn cause(timeline: &Timeline<'_>, groups: &[Group<'_>], span: &Span<'_>) -> Option<usize> {
+fn cause(
+    timeline: &Timeline<'_>,
+    symptoms: &Periods<(usize, &Symptom<'_>)>,
+    span: &Span<'_>,
+) -> Option<usize> {
     let Span { row, about, .. } = *span;
     let is_ring = row.kind() == Kind::Ring;
     let mut candidates = Vec::new();
-    for (index, group) in groups.iter().enumerate() {
-        let is_device_vote = !is_ring && group.cause().class() == Class::Device;
-        if !group.cause().can_break_ring() && !is_device_vote {
+    for (index, it) in symptoms.during(row.at - timeline.settling(), End::At(row.at + SLACK)) {
+        let is_device_vote = !is_ring && it.cause.class() == Class::Device;
+        if !it.cause.can_break_ring() && !is_device_vote {
             continue;
         }
-        for it in &group.symptoms {
-            // What the next daemon has met is no cause of what the last one had recorded.
-            if span.is_cut_short && span.end < End::At(it.start) && it.cause.class() != Class::Exit
-            {
-                continue;
-            }
-            // The end of a daemon that nobody has seen may have come after the span began.
-            if !it.is_vague && it.covers(row.at, timeline.settling()) {
-                let is_there = !is_ring || it.involves(about) || it.involves(row.node);
-                candidates.push((is_there, it.separates() || is_device_vote, it.start, index));
-            }
+        // What the next daemon has met is no cause of what the last one had recorded.
+        if span.is_cut_short && span.end < End::At(it.start) && it.cause.class() != Class::Exit {
+            continue;
+        }
+        // The end of a daemon that nobody has seen may have come after the span began.
+        if !it.is_vague {
+            let is_there = !is_ring || it.involves(about) || it.involves(row.node);
+            candidates.push((is_there, it.separates() || is_device_vote, it.start, index));
         }
     }
     candidates.into_iter().max().map(|(.., index)| index)
@@ -126,8 +135,8 @@ fn unexplained(timeline: &Timeline<'_>, span: &Span<'_>, incidents: &mut Vec<Inc
     let text = "the ring or quorum was lost, and no fault is known that came before it";
     let mut problem = Problem::new(Cause::Unexplained, [], text);
     // Such as a reload, which ends forced quorum.
-    let is_then = |row: &&Row<'_>| (row.at - at).abs() < SLACK;
-    let events = timeline.log(span.row.node).iter().filter(is_then).take(4);
+    let then = timeline.between(span.row.node, at - SLACK, End::At(at + SLACK));
+    let events = then.iter().take(4);
     problem.evidence = events.map(|row| timeline.names.quote(row)).collect();
     match incidents.last_mut() {
         Some(last)

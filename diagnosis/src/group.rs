@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     cause::{Cause, Class},
+    periods::Periods,
     problem::Nodes,
     symptom::{Detail, Symptom},
     time::{Delta, End, RECONNECT, Time},
@@ -32,13 +33,10 @@ pub(crate) enum Together {
 }
 
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
-struct Path {
+pub(crate) struct Path {
     from: u32,
     to: u32,
 }
-
-/// A fault that returns within this time is the same incident.
-pub(crate) const REPEATED: Delta = Delta::seconds(120);
 
 /// Faults that take a measurement are noticed late, and not by all nodes at once.
 const NOTICED_BY_ALL: Delta = Delta::seconds(10);
@@ -82,66 +80,20 @@ pub(crate) fn form<'a>(
     };
     symptoms.sort_by_key(|symptom| symptom.start);
     let mut sets: Vec<Vec<&Symptom<'_>>> = Vec::new();
+    // The indexes of the sets that are recent enough for any of the rules above.
+    let mut open: Vec<usize> = Vec::new();
+    let reach = DEVICE_NOTICED_BY_ALL + timeline.timeout * 2 + timeline.probe_interval();
     for symptom in symptoms {
-        let mut alike = sets.iter_mut().filter(|set| set[0].is_like(symptom));
-        match alike.rfind(|set| belongs(set[0], symptom)) {
-            Some(set) => set.push(symptom),
-            None => sets.push(vec![symptom]),
+        open.retain(|set| is_present || End::At(symptom.start) <= sets[*set][0].end + reach);
+        let mut alike = open.iter().filter(|set| sets[**set][0].is_like(symptom));
+        if let Some(&set) = alike.rfind(|set| belongs(sets[**set][0], symptom)) {
+            sets[set].push(symptom);
+        } else {
+            open.push(sets.len());
+            sets.push(vec![symptom]);
         }
     }
     sets.into_iter().flat_map(locate).collect()
-}
-
-/// Joins the groups that are the same fault again. The larger place is kept.
-pub(crate) fn join_repetitions<'a>(
-    timeline: &Timeline<'_>,
-    groups: Vec<Group<'a>>,
-) -> Vec<Group<'a>> {
-    let pacemaker = timeline.facts.pacemaker.iter();
-    let fencings = pacemaker.flat_map(|it| &it.fencings);
-    let fenced =
-        Vec::from_iter(fencings.map(|it| timeline.corrected(timeline.local.node, it.time_ms)));
-    // A fencing follows or causes each sudden end of a daemon, even if Pacemaker has lost its record,
-    // which is only in the memory of the other nodes.
-    let fences = timeline.facts.pacemaker.iter().any(|it| it.fences);
-    let sudden_ends: Vec<&Symptom<'_>> = groups
-        .iter()
-        .flat_map(|it| it.symptoms.iter().copied())
-        .filter(|it| fences && matches!(it.cause, Cause::Crashed | Cause::Rebooted))
-        .collect();
-    let mut joined: Vec<Group<'_>> = Vec::new();
-    let mut last_joint_stop = None;
-    for mut group in groups {
-        let start = group.start();
-        if group.is_joint_stop() {
-            last_joint_stop = Some(start);
-        }
-        // A fencing ends a story, and a joint stop ends a series of restarts.
-        let is_open = |it: &Group<'_>| {
-            if it.cause() == Cause::Stopped && Some(it.start()) <= last_joint_stop {
-                return false;
-            }
-            let since = it.start()..start;
-            let is_within =
-                |end: &&Symptom<'_>| it.involves(end.from) && since.contains(&end.start);
-            !fenced.iter().any(|at| since.contains(at)) && !sudden_ends.iter().any(is_within)
-        };
-        while let Some(index) = joined
-            .iter()
-            .rposition(|it| it.repeats(&group, start) && is_open(it))
-        {
-            let mut known = joined.remove(index);
-            if known.paths().len() >= group.paths().len() {
-                std::mem::swap(&mut known, &mut group);
-            }
-            if group.cause() == Cause::Stopped {
-                group.nodes.append(&mut known.nodes);
-            }
-            group.symptoms.append(&mut known.symptoms);
-        }
-        joined.push(group);
-    }
-    joined
 }
 
 /// Divides symptoms into few places, each with all paths between two sets of nodes.
@@ -244,7 +196,15 @@ fn largest_place<'a>(symptoms: &[&Symptom<'_>], is_one_way: bool) -> Group<'a> {
         .unwrap_or_default()
 }
 
-impl Group<'_> {
+impl<'a> Group<'a> {
+    /// All symptoms, each with the index of its group.
+    pub(crate) fn index(groups: &[Self]) -> Periods<(usize, &'a Symptom<'a>)> {
+        let groups = groups.iter().enumerate();
+        let all =
+            groups.flat_map(|(index, group)| group.symptoms.iter().map(move |it| (index, *it)));
+        Periods::new(all, |(_, it)| (it.start, it.end))
+    }
+
     pub(crate) fn cause(&self) -> Cause {
         self.symptoms[0].cause
     }
@@ -291,7 +251,7 @@ impl Group<'_> {
     }
 
     /// The paths of the place. For a fault of a node, that is the path to itself.
-    fn paths(&self) -> BTreeSet<Path> {
+    pub(crate) fn paths(&self) -> BTreeSet<Path> {
         let mut paths = BTreeSet::new();
         for &from in &self.nodes {
             if self.peers.is_empty() {
@@ -305,38 +265,5 @@ impl Group<'_> {
             }
         }
         paths
-    }
-
-    /// Whether several nodes were stopped together. That is an event of its own, and no step of the
-    /// restarts around it.
-    fn is_joint_stop(&self) -> bool {
-        let is_joined = |first: &&Symptom<'_>| {
-            let soon = End::At(first.start)..first.end.min(End::At(first.start + RECONNECT));
-            let mut others = self.symptoms.iter().filter(|it| it.from != first.from);
-            others.any(|it| soon.contains(&End::At(it.start)))
-        };
-        self.cause() == Cause::Stopped && self.symptoms.iter().any(is_joined)
-    }
-
-    /// Whether a later group, which begins at `start`, is the same fault again. A brief one is not
-    /// seen on all of its paths.
-    fn repeats(&self, later: &Self, start: Time) -> bool {
-        if !self.symptoms[0].is_like(later.symptoms[0]) || self.end() + REPEATED < End::At(start) {
-            return false;
-        }
-        // A rolling restart is one piece of work.
-        if self.cause() == Cause::Stopped && !self.end().is_open() && !later.end().is_open() {
-            return true;
-        }
-        // A node that is cut off is not a part of a fault among all nodes.
-        let is_same_shape = (self.nodes == self.peers) == (later.nodes == later.peers);
-        let may_be_part = match self.cause() {
-            Cause::Paused => true,
-            Cause::Silent | Cause::PortClosed => false,
-            _ => is_same_shape && !self.peers.is_empty(),
-        };
-        let own = self.paths();
-        let other = later.paths();
-        own == other || may_be_part && (own.is_subset(&other) || own.is_superset(&other))
     }
 }

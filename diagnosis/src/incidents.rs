@@ -8,7 +8,7 @@ use crate::{
     effects,
     group::{self, Group, Together},
     problem::{Effect, EffectKind, Finding, Incident, Measure, Severity},
-    recovery, split_brain, stalls,
+    recovery, repetitions, split_brain, stalls,
     symptom::Symptom,
     time::{DAY, Delta, RECONNECT, SLACK},
     timeline::Timeline,
@@ -24,7 +24,7 @@ const OFTEN: u32 = 3;
 /// All incidents, with their effects.
 pub(crate) fn incidents(timeline: &Timeline<'_>, symptoms: &[Symptom<'_>]) -> Vec<Incident> {
     let groups = group::form(timeline, symptoms.iter().collect(), Together::AtStart);
-    let groups = group::join_repetitions(timeline, groups);
+    let groups = repetitions::join(timeline, groups);
     let mut incidents = groups.iter().map(|it| incident(timeline, it)).collect();
     effects::add(timeline, &groups, &mut incidents);
     stalls::add(timeline, &groups, &mut incidents);

@@ -2,10 +2,10 @@
 //! [`Diagnosis`].
 //!
 //! `timeline` puts the events of all nodes on one clock. `machines`, `network` and `losses` turn
-//! them into symptoms, and `rules` drops those that another one explains. `group` joins the
-//! symptoms that belong together, `describe` words them, and `effects`, `stalls` and `recovery` add
-//! what followed. The findings are the symptoms that continue, and the results of the `checks` of
-//! the present state. `docs/internals/diagnosis.md` has the rules.
+//! them into symptoms, and `rules` drops those that another one explains. `group` and `repetitions`
+//! join the symptoms that belong together, `describe` words them, and `effects`, `stalls` and
+//! `recovery` add what followed. The findings are the symptoms that continue, and the results of the
+//! `checks` of the present state. `docs/internals/diagnosis.md` has the rules.
 
 #![forbid(unsafe_code)]
 
@@ -19,8 +19,10 @@ mod incidents;
 mod losses;
 mod machines;
 mod network;
+mod periods;
 mod problem;
 mod recovery;
+mod repetitions;
 mod rules;
 mod split_brain;
 mod stalls;
@@ -130,6 +132,7 @@ fn present_symptoms<'a>(timeline: &Timeline<'a>, recorded: &[Symptom<'a>]) -> Ve
     recent_loss.retain(|it| {
         it.cause == Cause::PacketLoss && it.covers(timeline.now, network::MTU_RETRIED)
     });
+    let recent_loss = Symptom::index(&recent_loss);
     symptoms.retain(|it| {
         it.cause != Cause::PathMtu || !rules::is_explained(timeline, it, &recent_loss)
     });

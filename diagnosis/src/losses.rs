@@ -14,6 +14,7 @@ use api::{Event, EventKind, PeerLoss};
 
 use crate::{
     cause::Cause,
+    periods::Periods,
     symptom::Symptom,
     time::{Delta, End, RECONNECT, SLACK, Time},
     timeline::{Row, Span, Timeline, heard, is_refused},
@@ -76,18 +77,14 @@ pub(crate) const fn partial(cause: Option<PeerLoss>) -> Option<Cause> {
 /// All times without a connection, including those from the start of a run.
 pub(crate) fn find<'a>(timeline: &Timeline<'a>) -> Vec<Loss<'a>> {
     let mut losses: Vec<Loss<'a>> = Vec::new();
+    let mut ends = BTreeSet::new();
     for span in timeline.spans(EventKind::PeerDown) {
         let Span { row, about, .. } = span;
         // A new cause for a peer that is already lost may have begun at any time since then.
-        let is_continued = |earlier: &Loss<'_>| {
-            (earlier.node, earlier.peer, earlier.end) == (row.node, about, End::At(row.at))
-        };
+        let is_continued = ends.contains(&(row.node, about, End::At(row.at)));
+        ends.insert((row.node, about, span.end));
         losses.push(Loss {
-            start: if losses.iter().any(is_continued) {
-                row.at
-            } else {
-                row.began()
-            },
+            start: if is_continued { row.at } else { row.began() },
             is_cut_short: span.is_cut_short,
             cause: cause_of(timeline, &span),
             event: Some(row.event),
@@ -151,8 +148,9 @@ pub(crate) fn symptoms<'a>(
 ) -> Vec<Symptom<'a>> {
     let mut symptoms = Vec::new();
     let mut unexplained = Vec::new();
+    let known = Symptom::index(known);
     for loss in losses {
-        let faults = faults_during(timeline, loss, known);
+        let faults = faults_during(timeline, loss, &known);
         let came_first = |fault: &&Symptom<'_>| match fault.cause {
             // A node that is fenced after a cut ends later than its last packet.
             Cause::Crashed | Cause::LogEnds | Cause::Rebooted | Cause::Restarted => {
@@ -167,8 +165,10 @@ pub(crate) fn symptoms<'a>(
             unexplained.push(*loss);
         }
     }
+    let index = Periods::new(&unexplained, |loss| (loss.start, loss.end));
     for loss in &unexplained {
-        symptoms.extend(as_observed(timeline, loss, &unexplained));
+        let meanwhile = index.during(loss.start, loss.end);
+        symptoms.extend(as_observed(timeline, loss, &meanwhile));
     }
     // After a start or another fault, the nodes need some time to connect.
     symptoms
@@ -180,14 +180,12 @@ pub(crate) fn symptoms<'a>(
 fn faults_during<'a>(
     timeline: &Timeline<'_>,
     loss: &Loss<'_>,
-    known: &'a [Symptom<'a>],
+    known: &Periods<&'a Symptom<'a>>,
 ) -> Vec<&'a Symptom<'a>> {
     let mut faults: Vec<_> = known
-        .iter()
+        .during(loss.start - RECONNECT, loss.end + SLACK)
+        .into_iter()
         .filter(|it| it.separates() && it.is_between(loss.node, loss.peer))
-        .filter(|it| {
-            End::At(it.start - SLACK) <= loss.end && End::At(loss.start) <= it.end + RECONNECT
-        })
         // Packets that were rejected while the peer was reachable came from another machine.
         .filter(|it| {
             it.cause != Cause::Rejected || loss.event.is_none() || it.start >= loss.start - SLACK
@@ -229,7 +227,7 @@ fn outlasting<'a>(
 fn as_observed<'a>(
     timeline: &Timeline<'a>,
     loss: &Loss<'a>,
-    losses: &[Loss<'a>],
+    losses: &[&Loss<'a>],
 ) -> Option<Symptom<'a>> {
     let symptom = timeout(timeline, loss);
     let is_mirror = |other: &&Loss<'_>| {
@@ -238,7 +236,7 @@ fn as_observed<'a>(
             && End::At(other.start.max(loss.start)) < other.end.min(loss.end)
     };
     let shows_direction = loss.shows_direction(timeline);
-    match losses.iter().find(is_mirror) {
+    match losses.iter().copied().find(is_mirror) {
         Some(mirror) if partial(loss.cause).is_none() || !shows_direction => Some(Symptom {
             cause: Cause::Disconnected,
             start: loss.start.max(mirror.start),
@@ -276,6 +274,7 @@ fn timeout<'a>(timeline: &Timeline<'_>, loss: &Loss<'a>) -> Symptom<'a> {
 /// The peers that are lost now, by the present states, unless a `known` fault explains that.
 pub(crate) fn present<'a>(timeline: &Timeline<'a>, known: &[Symptom<'a>]) -> Vec<Symptom<'a>> {
     let mut symptoms = Vec::new();
+    let known = Symptom::index(known);
     for state in timeline.states() {
         for (&id, peer) in state.nodes.iter().filter(|(_, it)| it.run.is_none()) {
             let loss = Loss {
@@ -293,7 +292,7 @@ pub(crate) fn present<'a>(timeline: &Timeline<'a>, known: &[Symptom<'a>]) -> Vec
             if is_due
                 && !is_returning
                 && !peer.is_removed
-                && faults_during(timeline, &loss, known).is_empty()
+                && faults_during(timeline, &loss, &known).is_empty()
             {
                 symptoms.push(timeout(timeline, &loss));
             }

@@ -1,7 +1,7 @@
 //! The symptoms of single nodes: when a daemon did not run, and what it has reported about its own
 //! machine.
 
-use std::net::IpAddr;
+use std::{collections::BTreeMap, net::IpAddr};
 
 use api::{
     DeviceLoss, EventKind as Kind, LocalLink, NetworkFault, NodeEvent, NodeState, PeerLoss,
@@ -11,6 +11,7 @@ use api::{
 use crate::{
     cause::{Cause, Class},
     losses::{Loss, partial},
+    periods::Periods,
     problem::Measure,
     symptom::{Detail, Symptom},
     time::{Delta, End, RECONNECT, SLACK, Time},
@@ -21,21 +22,18 @@ use crate::{
 pub(crate) fn symptoms<'a>(timeline: &Timeline<'a>, losses: &[Loss<'a>]) -> Vec<Symptom<'a>> {
     let mut symptoms = pauses(timeline);
     symptoms.extend(end_of_log(timeline));
+    let by_start = Periods::new(losses, |loss| (loss.start, End::At(loss.start)));
     for log in timeline.logs.values() {
         for (index, &row) in log.iter().enumerate() {
-            if let Some(exit) = recorded_exit(timeline, log, index, losses) {
+            if let Some(exit) = recorded_exit(timeline, log, index, &by_start) {
                 symptoms.push(exit);
             } else if timeline.is_dated(row) {
                 symptoms.extend(momentary(row));
             }
         }
     }
-    for mut exit in witnessed_exits(timeline, losses) {
-        if is_new_exit(timeline, &exit, &symptoms) {
-            exit.end = next_sign_of_life(timeline, exit.from, exit.start);
-            symptoms.push(exit);
-        }
-    }
+    let witnessed = further_exits(timeline, witnessed_exits(timeline, losses), &symptoms);
+    symptoms.extend(witnessed);
     for kind in [
         Kind::Network,
         Kind::DeviceLost,
@@ -143,7 +141,7 @@ fn recorded_exit<'a>(
     timeline: &Timeline<'_>,
     log: &[Row<'a>],
     index: usize,
-    losses: &[Loss<'_>],
+    losses: &Periods<&Loss<'_>>,
 ) -> Option<Symptom<'a>> {
     let row = log[index];
     match row.what {
@@ -159,11 +157,15 @@ fn recorded_exit<'a>(
         NodeEvent::Started { previous, .. } if previous.is_unclean() => {
             let last = log[..index].last();
             // If others have seen it leave, only the record of its stop is lost.
-            let is_leave = |other: Row<'_>| {
+            let is_leave = |other: &Row<'_>| {
                 matches!(&other.what, NodeEvent::Ring { left, .. } if left.contains(&row.node))
-                    && last.is_some_and(|last| (last.at + SLACK..row.at).contains(&other.at))
+                    && other.at < row.at
             };
-            (!timeline.rows().any(is_leave)).then(|| crash(row, previous, last, losses))
+            let has_left = last.is_some_and(|last| {
+                let meanwhile = timeline.all_between(last.at + SLACK, End::At(row.at));
+                meanwhile.flatten().any(is_leave)
+            });
+            (!has_left).then(|| crash(row, previous, last, losses))
         }
         _ => None,
     }
@@ -175,7 +177,7 @@ fn crash<'a>(
     started: Row<'a>,
     previous: PreviousRun,
     last: Option<&Row<'a>>,
-    losses: &[Loss<'_>],
+    losses: &Periods<&Loss<'_>>,
 ) -> Symptom<'a> {
     // The clock may have been set between the runs.
     let clock = last.unwrap_or(&started);
@@ -186,13 +188,14 @@ fn crash<'a>(
         loss.peer == started.node
             && loss.event.is_some()
             && partial(loss.cause).is_none()
-            && earliest <= loss.start + SLACK
-            && loss.start <= started.at + SLACK
             && (loss.is_cut_short || End::At(started.at) <= loss.end + SLACK)
     };
-    let seen = losses.iter().filter(is_witness).map(|it| it.start).min();
+    let from = last.map_or(Time::MIN, |_| earliest - SLACK);
+    let mut witnesses = losses.during(from, End::At(started.at + SLACK));
+    witnesses.retain(is_witness);
+    let seen = witnesses.iter().map(|it| it.start).min();
     // After a crash notice, a reboot is what came later, such as fencing.
-    let causes = || losses.iter().filter(is_witness).map(|it| it.cause);
+    let causes = || witnesses.iter().map(|it| it.cause);
     let fell_silent = seen.is_some() && causes().all(|it| it == Some(PeerLoss::Silent));
     let cause =
         if previous == PreviousRun::Crashed || causes().any(|it| it == Some(PeerLoss::Crashed)) {
@@ -250,26 +253,47 @@ fn witnessed_exits<'a>(timeline: &Timeline<'a>, losses: &[Loss<'a>]) -> Vec<Symp
 
 /// The refusal that has made `node` leave, so that this `ring` followed. That was no planned stop.
 fn refusal_before<'a>(timeline: &Timeline<'a>, ring: Row<'_>, node: u32) -> Option<Row<'a>> {
-    let mut refusals = timeline.rows_of(ring.node, Kind::RejoinRefused);
-    refusals.find(|row| row.subjects() == [node] && (row.at..row.at + RECONNECT).contains(&ring.at))
+    let recent = timeline.between(ring.node, ring.at - RECONNECT, End::At(ring.at));
+    let mut rows = recent.iter().copied();
+    rows.find(|row| row.is(Kind::RejoinRefused, node))
 }
 
-/// Whether a witnessed exit is neither `known` already, nor contradicted by the node's own log.
-fn is_new_exit(timeline: &Timeline<'_>, exit: &Symptom<'_>, known: &[Symptom<'_>]) -> bool {
-    let at = exit.start;
-    // The ring without a node that leaves, or the session of a new run, may come a little after its
-    // restart.
-    let delay = match exit.cause {
-        Cause::Crashed => SLACK,
-        _ => timeline.timeout,
-    };
-    let mut exits = known.iter().filter(|it| it.cause.class() == Class::Exit);
-    let is_known = exits.any(|known| known.from == exit.from && known.covers(at, delay));
-    // A witness that was paused reads a notice late, when a new run has long begun.
-    let mut runs = timeline.runs(exit.from);
-    let has_run = timeline.unconfirmed_before.is_none_or(|limit| limit < at)
-        && runs.any(|run| run.start < at && End::At(at + RECONNECT) < run.end);
-    !is_known && !has_run
+/// The `witnessed` exits that are neither `recorded` in the node's own log nor contradicted by it,
+/// each one once and with its end.
+fn further_exits<'a>(
+    timeline: &Timeline<'_>,
+    witnessed: Vec<Symptom<'a>>,
+    recorded: &[Symptom<'_>],
+) -> Vec<Symptom<'a>> {
+    let recorded = Symptom::index(recorded.iter().filter(|it| it.cause.class() == Class::Exit));
+    // By node and start.
+    let mut exits = BTreeMap::<(u32, Time), Symptom<'a>>::new();
+    for mut exit in witnessed {
+        let node = exit.from;
+        let at = exit.start;
+        // The ring without a node that leaves, or the session of a new run, may come a little after
+        // its restart.
+        let delay = match exit.cause {
+            Cause::Crashed => SLACK,
+            _ => timeline.timeout,
+        };
+        let mut known = recorded.during(at - delay, End::At(at + SLACK));
+        let last = exits.range(..=(node, at + SLACK)).next_back();
+        known.extend(last.map(|(_, it)| it));
+        let is_known = known
+            .iter()
+            .any(|it| it.from == node && it.covers(at, delay));
+        // A witness that was paused reads a notice late, when a new run has long begun.
+        let has_run = timeline.unconfirmed_before.is_none_or(|limit| limit < at)
+            && timeline.has_run(node, at, at + RECONNECT);
+        if !is_known && !has_run {
+            exit.end = next_sign_of_life(timeline, node, at);
+            exits.insert((node, at), exit);
+        }
+    }
+    let mut exits = Vec::from_iter(exits.into_values());
+    exits.sort_by_key(|exit| exit.start);
+    exits
 }
 
 /// When packets of a node have arrived again after its exit, or else when it was removed.
@@ -294,7 +318,11 @@ fn next_sign_of_life(timeline: &Timeline<'_>, node: u32, exit: Time) -> End {
         peer.is_some_and(|peer| peer.rejected.is_some())
             || heard(state, node).is_some_and(|ago| timeline.now - ago > exit + SLACK)
     };
-    match timeline.rows().filter_map(sign).min() {
+    let logs = timeline.all_between(exit - SLACK, End::Open);
+    match logs
+        .filter_map(|log| log.iter().copied().find_map(sign))
+        .min()
+    {
         Some(time) => End::At(time),
         None if timeline.states().any(hears_it) => End::At(timeline.now),
         // A daemon that has ended cannot have seen a later return.

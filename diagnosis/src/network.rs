@@ -90,13 +90,16 @@ fn rejected<'a>(timeline: &Timeline<'a>, span: &Span<'a>) -> Option<Symptom<'a>>
 
 fn link_down<'a>(timeline: &Timeline<'a>, span: &Span<'a>) -> Option<Symptom<'a>> {
     // When a peer fails, its links go down one after the other. That is no fault of the first one.
-    let mut losses = timeline.rows_of(span.row.node, Kind::PeerDown);
+    let is_peer_lost = |end| {
+        let mut then = timeline.between(span.row.node, end, span.end).iter();
+        then.any(|row| row.kind() == Kind::PeerDown)
+    };
     let peer = timeline.peer(span.row.node, span.about);
     let lasted = timeline.lasted(span.row.at, span.end);
     let may_be_the_peer = match span.end {
         End::Open => !peer.is_some_and(|peer| peer.links.iter().any(works)),
         // An idle link is noticed up to a third of its timeout later. A paused peer may be back by then.
-        End::At(end) => lasted <= timeline.link_timeout() / 2 || losses.any(|row| row.at == end),
+        End::At(end) => lasted <= timeline.link_timeout() / 2 || is_peer_lost(end),
     };
     if may_be_the_peer && lasted <= timeline.link_timeout() {
         return None;
@@ -116,13 +119,16 @@ fn lower_mtu<'a>(timeline: &Timeline<'a>, span: &Span<'a>) -> Option<Symptom<'a>
     let NodeEvent::PathMtu { mtu, before, .. } = row.what else {
         return None;
     };
+    if mtu >= before {
+        return None;
+    }
     let is_clean_now = timeline.peer(row.node, about).is_some_and(|peer| {
         let mut links = peer.links.iter();
         links.any(|it| Some(it.link) == row.what.link() && is_clean(timeline, row.node, about, it))
     });
     let has_stood = timeline.lasted(row.at, end) > MTU_RETRIED && !was_lossy(timeline, span);
     let is_confirmed = has_stood || end.is_open() && is_clean_now;
-    (mtu < before && is_confirmed).then(|| Symptom {
+    is_confirmed.then(|| Symptom {
         measure: Some(Measure::Bytes(mtu)),
         ..Symptom::during(Cause::PathMtu, span)
     })

@@ -2,6 +2,7 @@
 
 use crate::{
     cause::{Cause, Class},
+    periods::Periods,
     symptom::Symptom,
     time::{Delta, End, RECONNECT, SLACK},
     timeline::Timeline,
@@ -93,7 +94,8 @@ pub(crate) fn without_consequences<'a>(
     timeline: &Timeline<'_>,
     all: &[Symptom<'a>],
 ) -> Vec<Symptom<'a>> {
-    let kept = all.iter().filter(|it| !is_explained(timeline, it, all));
+    let index = Symptom::index(all);
+    let kept = all.iter().filter(|it| !is_explained(timeline, it, &index));
     kept.cloned().collect()
 }
 
@@ -101,21 +103,21 @@ pub(crate) fn without_consequences<'a>(
 pub(crate) fn is_explained(
     timeline: &Timeline<'_>,
     symptom: &Symptom<'_>,
-    others: &[Symptom<'_>],
+    others: &Periods<&Symptom<'_>>,
 ) -> bool {
     let near = RECONNECT + timeline.timeout * 2;
-    let is_close = |other: &Symptom<'_>| {
-        End::At(other.start) <= symptom.end + Delta::of(api::LOSS_WINDOW) + near
-            && End::At(symptom.start) <= other.end + near
-    };
+    let close = others.during(
+        symptom.start - near,
+        symptom.end + Delta::of(api::LOSS_WINDOW) + near,
+    );
     let explains = |rule: &Rule, other: &Symptom<'_>| {
         let has_cause =
             rule.by.contains(&other.cause) || rule.by == OTHER && other.cause != symptom.cause;
         let holds = |it: &Condition| it.holds(timeline, symptom, other, near);
-        has_cause && is_close(other) && rule.when.iter().all(holds)
+        has_cause && rule.when.iter().all(holds)
     };
     let mut rules = RULES.iter().filter(|it| it.effect.contains(&symptom.cause));
-    rules.any(|rule| others.iter().any(|other| explains(rule, other)))
+    rules.any(|rule| close.iter().any(|other| explains(rule, other)))
 }
 
 impl Condition {

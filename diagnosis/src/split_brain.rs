@@ -21,9 +21,15 @@ pub(crate) fn incidents(timeline: &Timeline<'_>) -> Vec<Incident> {
     let mut spans = kinds.map(|kind| timeline.spans(kind)).concat();
     spans.sort_by_key(|span| span.row.at);
     let mut overlaps: Vec<Overlap> = Vec::new();
-    for (index, later) in spans.iter().enumerate() {
-        let earlier = spans[..index].iter();
-        overlaps.extend(earlier.filter_map(|earlier| overlap(timeline, earlier, later)));
+    let mut earlier: Vec<&Span<'_>> = Vec::new();
+    for later in &spans {
+        earlier.retain(|span| End::At(later.row.at) < span.end + SLACK);
+        overlaps.extend(
+            earlier
+                .iter()
+                .filter_map(|span| overlap(timeline, span, later)),
+        );
+        earlier.push(later);
     }
     // Each pair of nodes from the two sides shows the same split.
     overlaps.dedup_by(|next, first| {

@@ -7,8 +7,10 @@ use api::NodeEvent;
 
 use crate::{
     cause::Cause,
-    group::{Group, REPEATED},
+    group::Group,
+    periods::Periods,
     problem::{Effect, EffectKind, Incident, Measure, Nodes, Problem},
+    repetitions::REPEATED,
     symptom::Symptom,
     time::{Delta, End, RECONNECT, SLACK, Time},
     timeline::Timeline,
@@ -33,8 +35,9 @@ struct Stall {
 pub(crate) fn add(timeline: &Timeline<'_>, groups: &[Group<'_>], incidents: &mut Vec<Incident>) {
     let mut caused = BTreeMap::<usize, Vec<Stall>>::new();
     let mut series: Vec<Vec<Stall>> = Vec::new();
+    let symptoms = Group::index(groups);
     for stall in find(timeline) {
-        if let Some(index) = cause(groups, &stall) {
+        if let Some(index) = cause(groups, &symptoms, &stall) {
             caused.entry(index).or_default().push(stall);
         } else if let Some(earlier) = series.iter_mut().rfind(|it| repeats(it, &stall)) {
             earlier.push(stall);
@@ -91,10 +94,14 @@ fn find(timeline: &Timeline<'_>) -> Vec<Stall> {
 
 /// The index of the group that explains a stall best. A fault that has been there for long, such as
 /// a dead spare link, explains none unless it harms the ring all the time.
-fn cause(groups: &[Group<'_>], stall: &Stall) -> Option<usize> {
+fn cause(
+    groups: &[Group<'_>],
+    symptoms: &Periods<(usize, &Symptom<'_>)>,
+    stall: &Stall,
+) -> Option<usize> {
     use Cause::{Latency, PacketLoss};
     let then = stall.start - RECONNECT..=stall.end + SLACK;
-    let is_then = |it: &&&Symptom<'_>| {
+    let is_then = |it: &Symptom<'_>| {
         let ends_then = it.end.time().is_some_and(|end| then.contains(&end));
         // A cut or a pause that begins as the stall ends is the next one.
         let is_next = it.separates() && !stall.has_ring_changed && it.start > stall.end - SLACK;
@@ -108,13 +115,12 @@ fn cause(groups: &[Group<'_>], stall: &Stall) -> Option<usize> {
         silent.append(&mut waiting);
     }
     let mut fits = Vec::new();
-    for (index, group) in groups.iter().enumerate() {
+    for (index, symptom) in symptoms.during(*then.start(), End::At(*then.end())) {
+        let group = &groups[index];
         let is_there = silent.is_empty() || silent.iter().any(|node| group.involves(*node));
-        if group.cause().can_break_ring() && is_there {
-            for symptom in group.symptoms.iter().filter(is_then) {
-                let distance = (symptom.start - stall.start).abs();
-                fits.push((!symptom.separates(), distance, index));
-            }
+        if group.cause().can_break_ring() && is_there && is_then(symptom) {
+            let distance = (symptom.start - stall.start).abs();
+            fits.push((!symptom.separates(), distance, index));
         }
     }
     fits.into_iter().min().map(|(.., index)| index)

@@ -6,6 +6,7 @@ use api::{ArbiterLoss, DeviceLoss, Event, NetworkFaultKind, RejectCause, StopCau
 
 use crate::{
     cause::{Cause, Class},
+    periods::Periods,
     problem::Measure,
     time::{Delta, End, SLACK, Time},
     timeline::{Row, Span},
@@ -78,6 +79,10 @@ impl<'a> Symptom<'a> {
             end: span.end,
             ..Self::at(cause, span.row)
         }
+    }
+
+    pub(crate) fn index<'s>(symptoms: impl IntoIterator<Item = &'s Self>) -> Periods<&'s Self> {
+        Periods::new(symptoms, |it| (it.start, it.end))
     }
 
     pub(crate) fn on_path(self, from: u32, to: u32) -> Self {

@@ -4,6 +4,7 @@
 mod arbiters;
 mod history;
 mod present;
+mod restarts;
 mod stories;
 
 use std::time::Duration;

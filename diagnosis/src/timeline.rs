@@ -31,6 +31,7 @@ pub(crate) struct Timeline<'a> {
     pub(crate) now: Time,
     /// The silence after which a peer is down.
     pub(crate) timeout: Delta,
+    /// The events of each node, in the order of their times.
     pub(crate) logs: BTreeMap<u32, Vec<Row<'a>>>,
     freezes: Vec<Freeze>,
     pub(crate) unconfirmed_before: Option<Time>,
@@ -58,8 +59,7 @@ pub(crate) struct Span<'a> {
 pub(crate) struct Run<'t, 'a> {
     /// Never empty.
     pub(crate) rows: &'t [Row<'a>],
-    /// It is known to have lasted from `start` to `end`.
-    pub(crate) start: Time,
+    /// It is known to have lasted until then.
     pub(crate) end: End,
 }
 
@@ -133,10 +133,10 @@ impl<'a> Timeline<'a> {
 
     /// Whether `peer` was taken out of the node list after this row, without being a member again.
     fn has_left_for_good(&self, row: Row<'_>, peer: u32) -> bool {
-        let has_it = |ring: Row<'_>| ring.at > row.at && ring.what.members().contains(&peer);
+        let has_it = |ring: &Row<'_>| ring.at > row.at && ring.what.members().contains(&peer);
         self.facts.no_daemon.is_none()
             && !self.is_listed(row.node, peer)
-            && !self.rows_of(row.node, EventKind::Ring).any(has_it)
+            && !self.between(row.node, row.at, End::Open).iter().any(has_it)
     }
 
     /// The addresses to which `node` sends its packets for `peer`, on one link or on all.
@@ -210,8 +210,30 @@ impl<'a> Timeline<'a> {
 
     /// The events that the node of a span has recorded during it.
     pub(crate) fn rows_during(&self, span: &Span<'_>) -> impl Iterator<Item = &Row<'a>> {
-        let rows = self.log(span.row.node).iter();
-        rows.filter(|row| span.row.at <= row.at && End::At(row.at) <= span.end)
+        self.between(span.row.node, span.row.at, span.end).iter()
+    }
+
+    /// The events of one node in a period, including its bounds.
+    pub(crate) fn between(&self, node: u32, from: Time, to: End) -> &[Row<'a>] {
+        let log = self.log(node);
+        let rest = &log[log.partition_point(|row| row.at < from)..];
+        &rest[..rest.partition_point(|row| End::At(row.at) <= to)]
+    }
+
+    /// The same for all nodes, one slice for each.
+    pub(crate) fn all_between(&self, from: Time, to: End) -> impl Iterator<Item = &[Row<'a>]> {
+        self.logs
+            .keys()
+            .map(move |node| self.between(*node, from, to))
+    }
+
+    /// Whether the log of a node shows one run from before `from` until after `to`.
+    pub(crate) fn has_run(&self, node: u32, from: Time, to: Time) -> bool {
+        let log = self.log(node);
+        let before = log[..log.partition_point(|row| row.at < from)].last();
+        let after = log.get(log.partition_point(|row| row.at <= to));
+        let present = self.state(node).map(|state| state.run);
+        before.is_some_and(|row| [after.map(|it| it.run), present].contains(&Some(row.run)))
     }
 
     /// The runs of a node's daemon, the oldest first.
@@ -220,7 +242,6 @@ impl<'a> Timeline<'a> {
         let runs = self.log(node).chunk_by(|one, next| one.run == next.run);
         runs.map(move |rows| Run {
             rows,
-            start: rows[0].at,
             end: if Some(rows[0].run) == present {
                 End::Open
             } else {
@@ -275,9 +296,8 @@ impl<'a> Timeline<'a> {
             }
             _ => false,
         };
-        let recent = end - self.settling()..=end;
-        let mut rows = self.log(span.row.node).iter();
-        rows.any(|row| recent.contains(&row.at) && is_exit(row))
+        let recent = self.between(span.row.node, end - self.settling(), span.end);
+        recent.iter().any(is_exit)
     }
 
     /// All events in one order.
