@@ -155,8 +155,11 @@ fn add_up(timeline: &Timeline<'_>, problem: &Problem, spans: &[Span<'_>]) -> Vec
     // The node that has kept the largest ring tells who was missing. The others have seen the same
     // from outside.
     let mut smallest_ring = BTreeMap::new();
+    // If a switch has failed, there may be no other witnesses than the nodes on it.
+    let is_shared = problem.cause == Cause::Interface && problem.nodes.len() > 1;
     for Span { row, .. } in spans {
-        let is_at_fault = problem.peers.is_empty() && problem.nodes.contains(&row.node);
+        let is_at_fault =
+            problem.peers.is_empty() && problem.nodes.contains(&row.node) && !is_shared;
         if row.kind() == Kind::Ring && !is_at_fault {
             let size = smallest_ring.entry(row.node).or_insert(usize::MAX);
             *size = row.what.members().len().min(*size);

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{
     cause::{Cause, Class},
     periods::Periods,
-    problem::Nodes,
+    problem::{Measure, Nodes},
     symptom::{Detail, Symptom},
-    time::{Delta, End, RECONNECT, Time},
+    time::{Delta, End, RECONNECT, SLACK, Time},
     timeline::Timeline,
 };
 
@@ -41,6 +41,9 @@ pub(crate) struct Path {
 /// Faults that take a measurement are noticed late, and not by all nodes at once.
 const NOTICED_BY_ALL: Delta = Delta::seconds(10);
 
+/// Each corosync-qdevice loses its server by a timeout of its own.
+const DEVICE_NOTICED_BY_ALL: Delta = Delta::seconds(30);
+
 /// Divides symptoms into groups.
 pub(crate) fn form<'a>(
     timeline: &Timeline<'_>,
@@ -69,6 +72,13 @@ pub(crate) fn form<'a>(
             Cause::Silent if first.from != next.from => {
                 is_present || gap < (timeline.timeout * 2).min(RECONNECT)
             }
+            // A switch without power takes the carrier from all of its ports.
+            Cause::Interface if next.from == next.to => is_present || gap < RECONNECT,
+            Cause::DeviceNoVote => {
+                is_present || gap < RECONNECT || gap < DEVICE_NOTICED_BY_ALL && start < first.end
+            }
+            // The nodes share a time server, or a host that was suspended.
+            Cause::ClockSet => gap < NOTICED_BY_ALL && is_same_step(first, next),
             // Each node has its own reason for these.
             Cause::Exited | Cause::Duplicate => false,
             cause => match cause.class() {
@@ -94,6 +104,15 @@ pub(crate) fn form<'a>(
         }
     }
     sets.into_iter().flat_map(locate).collect()
+}
+
+fn is_same_step(one: &Symptom<'_>, other: &Symptom<'_>) -> bool {
+    let (Some(Measure::Milliseconds(one)), Some(Measure::Milliseconds(other))) =
+        (one.measure, other.measure)
+    else {
+        return false;
+    };
+    Delta::millis(one.abs_diff(other)) < SLACK
 }
 
 /// Divides symptoms into few places, each with all paths between two sets of nodes.
@@ -228,6 +247,15 @@ impl<'a> Group<'a> {
         ends.max().expect("a group has a symptom")
     }
 
+    /// Whether no node has seen its end.
+    pub(crate) fn may_have_lasted(&self) -> bool {
+        let last = self
+            .symptoms
+            .iter()
+            .max_by_key(|it| (it.end, !it.may_have_lasted));
+        last.is_some_and(|it| it.may_have_lasted)
+    }
+
     pub(crate) fn involves(&self, node: u32) -> bool {
         self.nodes.contains(&node) || self.peers.contains(&node)
     }
@@ -242,10 +270,19 @@ impl<'a> Group<'a> {
             return 1;
         }
         let mut counts = BTreeMap::<_, u32>::new();
-        for symptom in &self.symptoms {
+        let mut unfinished = BTreeSet::new();
+        let mut symptoms = self.symptoms.clone();
+        symptoms.sort_by_key(|symptom| symptom.start);
+        for symptom in symptoms {
             let Some(event) = symptom.event else { continue };
             let observation = (event.node, symptom.from, symptom.to);
-            *counts.entry(observation).or_default() += 1;
+            // A restarted daemon reports a fault again that was there all the time.
+            if !unfinished.remove(&observation) {
+                *counts.entry(observation).or_default() += 1;
+            }
+            if symptom.may_have_lasted {
+                unfinished.insert(observation);
+            }
         }
         counts.into_values().fold(1, u32::max)
     }

@@ -35,6 +35,7 @@ pub(crate) fn incidents(timeline: &Timeline<'_>, symptoms: &[Symptom<'_>]) -> Ve
 
 fn incident(timeline: &Timeline<'_>, group: &Group<'_>) -> Incident {
     let mut incident = Incident::new(describe(timeline, group), group.start(), group.end());
+    incident.may_have_lasted = group.may_have_lasted();
     let cause = group.cause();
     let count = group.count();
     if count > 1 {
@@ -73,11 +74,11 @@ pub(crate) fn findings(
 
 /// The finding for symptoms that continue, with what the history knows about them.
 fn ongoing(timeline: &Timeline<'_>, group: &Group<'_>, incidents: &[Incident]) -> Finding {
-    use Cause::{ArbiterLost, DeviceClient, PacketLoss};
     let first = group.symptoms[0];
     let mut finding = describe(timeline, group).is(Severity::Warning);
-    let costs_votes =
-        first.separates() || matches!(first.cause, ArbiterLost | DeviceClient | PacketLoss);
+    let costs_votes = first.separates()
+        || first.cause.class() == Class::Device
+        || first.cause == Cause::PacketLoss;
     if costs_votes && !timeline.local.view.is_quorate {
         finding.severity = Severity::Critical;
     }
@@ -157,14 +158,18 @@ fn recent(timeline: &Timeline<'_>, incident: &Incident) -> Option<Finding> {
             .evidence
             .extend(losses.map(|it| it.text.clone()));
     }
-    // A daemon reports these when they begin, and not when they end.
-    let verb = match problem.cause {
-        SlowMachine | Duplicate | SelectiveLoss => "was reported",
+    let ago = ago.max(Delta::ZERO);
+    finding.problem.text += &match problem.cause {
+        _ if incident.may_have_lasted => {
+            format!("; that was last reported {ago} ago, and its end was not recorded")
+        }
+        // A daemon reports these when they begin, and not when they end.
+        SlowMachine | Duplicate | SelectiveLoss | InvitationReused | UnrequestedKeys
+        | ReloadRefused | Unexplained | Fenced => format!("; that was reported {ago} ago"),
         // The end of a measurement says little about the end of the fault.
-        Latency | PacketLoss => "was last reported",
-        _ => "ended",
+        Latency | PacketLoss => format!("; that was last reported {ago} ago"),
+        _ => format!("; that ended {ago} ago"),
     };
-    finding.problem.text += &format!("; that {verb} {} ago", ago.max(Delta::ZERO));
     Some(finding)
 }
 

@@ -112,13 +112,13 @@ pub(crate) fn find<'a>(timeline: &Timeline<'a>) -> Vec<Loss<'a>> {
                     || row.is(EventKind::PeerDown, peer)
                     || row.removes(peer)
             };
-            let end = run
-                .rows
-                .iter()
-                .find(is_change)
-                .map_or(run.end, |row| End::At(row.at));
+            let change = run.rows.iter().find(is_change);
+            let end = change.map_or(run.end, |row| End::At(row.at));
             if peer != count.node && End::At(count.at) < end {
-                losses.push(Loss::new(count.node, peer, count.at, end));
+                losses.push(Loss {
+                    is_cut_short: change.is_none() && !end.is_open(),
+                    ..Loss::new(count.node, peer, count.at, end)
+                });
             }
         }
     }
@@ -218,6 +218,7 @@ fn outlasting<'a>(
     let reports = Vec::from_iter(events.map(|event| timeline.names.quote(event)));
     Some(Symptom {
         to: loss.node,
+        may_have_lasted: loss.is_cut_short,
         remark: (!reports.is_empty()).then(|| reports.join("; then ")),
         ..Symptom::new(Cause::NotConnected, loss.peer, start, loss.end)
     })
@@ -241,6 +242,11 @@ fn as_observed<'a>(
             cause: Cause::Disconnected,
             start: loss.start.max(mirror.start),
             end: loss.end.min(mirror.end),
+            may_have_lasted: if mirror.end < loss.end {
+                mirror.is_cut_short
+            } else {
+                loss.is_cut_short
+            },
             ..symptom
         }),
         // The peer may simply have started later than this node.
@@ -267,6 +273,7 @@ fn timeout<'a>(timeline: &Timeline<'_>, loss: &Loss<'a>) -> Symptom<'a> {
     Symptom {
         to,
         event: loss.event,
+        may_have_lasted: loss.is_cut_short,
         ..Symptom::new(cause, from, loss.start, loss.end)
     }
 }

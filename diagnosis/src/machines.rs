@@ -288,6 +288,8 @@ fn further_exits<'a>(
             && timeline.has_run(node, at, at + RECONNECT);
         if !is_known && !has_run {
             exit.end = next_sign_of_life(timeline, node, at);
+            exit.may_have_lasted =
+                timeline.facts.no_daemon.is_some() && exit.end == End::At(timeline.now);
             exits.insert((node, at), exit);
         }
     }

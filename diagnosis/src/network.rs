@@ -80,6 +80,7 @@ fn rejected<'a>(timeline: &Timeline<'a>, span: &Span<'a>) -> Option<Symptom<'a>>
     let peer = timeline.peer(span.row.node, peer);
     if span.end.is_open() && peer.is_none_or(|peer| peer.rejected.is_none()) {
         symptom.end = End::At(span.row.at);
+        symptom.may_have_lasted = true;
     }
     Some(symptom.with(match cause {
         // The node with a former key sees just another one.

@@ -50,7 +50,7 @@ pub struct Finding {
     pub problem: Problem,
     /// When it began, in milliseconds since 1970, if it is an incident of the history.
     pub start_ms: Option<i64>,
-    /// When it ended, if it is over and only reported because it was recent.
+    /// When it ended or was last observed, if it is only reported because it was recent.
     pub end_ms: Option<i64>,
     /// It is over, and has cost a member or quorum.
     #[serde(skip)]
@@ -68,6 +68,9 @@ pub struct Incident {
     /// When it ended, or was last observed if another fault has hidden its end. `None`: it
     /// continues, as far as is known.
     pub end_ms: Option<i64>,
+    /// No node has seen its end, so `end_ms` is only the last record of it. The daemon of its witness
+    /// has ended first, for example.
+    pub may_have_lasted: bool,
     /// How often it occurred in this time.
     pub count: u32,
     /// An administrator or a client has asked for it, and no fencing is known.
@@ -222,6 +225,7 @@ impl Incident {
             start_ms: start.0,
             unnoticed_ms: 0,
             end_ms: end.time().map(|end| end.0),
+            may_have_lasted: false,
             count: 1,
             is_planned: problem.cause.is_planned(),
             problem,

@@ -1,5 +1,7 @@
 //! Which symptom explains or hides which. [`RULES`] is the whole table.
 
+use api::NodeEvent;
+
 use crate::{
     cause::{Cause, Class},
     periods::Periods,
@@ -46,9 +48,9 @@ const RULES: &[Rule] = {
         Rule { effect: &[LinkDown], by: OTHER, when: &[CutsPath, Overlaps, Brief] },
         Rule { effect: &[LinkDown], by: OTHER, when: &[CutsPath, Overlaps, OfLink] },
         // Any fault can lose some frames and not others.
-        Rule { effect: &[SelectiveLoss], by: OTHER, when: &[SharesNode, CanBreakRing] },
+        Rule { effect: &[SelectiveLoss], by: OTHER, when: &[SharesNode, CanBreakRing, NotLongAbsent] },
         // The device votes for one partition only.
-        Rule { effect: &[DeviceNoVote], by: OTHER, when: &[PartitionsMeanwhile, LastsAsLong] },
+        Rule { effect: &[DeviceNoVote], by: OTHER, when: &[PartitionsMeanwhile, LastsAsLong, OthersGotVote] },
     ]
 };
 
@@ -87,6 +89,11 @@ enum Condition {
     CanBreakRing,
     /// It has divided the cluster when the effect began.
     PartitionsMeanwhile,
+    /// It is not the silence of a third node that the ring has long left behind.
+    NotLongAbsent,
+    /// A partition without the effect's node has recorded the device's vote at that time. An absent
+    /// node alone does not show that: it may be off, and corosync-qnetd unreachable.
+    OthersGotVote,
 }
 
 /// The symptoms that no other one of them explains.
@@ -153,6 +160,20 @@ impl Condition {
             }
             Self::CanBreakRing => it.cause.can_break_ring(),
             Self::PartitionsMeanwhile => it.separates() && it.covers(effect.start, near),
+            Self::NotLongAbsent => {
+                !matches!(it.cause, Cause::Silent | Cause::PortClosed)
+                    || effect.involves(it.from)
+                    || !(End::At(it.start + near * 2)..it.end).contains(&End::At(effect.start))
+            }
+            Self::OthersGotVote => {
+                let then = timeline.all_between(effect.start - near, End::At(effect.start + near));
+                then.flatten().any(|row| match &row.what {
+                    NodeEvent::QuorumKept(count) | NodeEvent::QuorumGained(count) => {
+                        !count.lacks_device && count.absent.contains(&effect.from)
+                    }
+                    _ => false,
+                })
+            }
         }
     }
 }

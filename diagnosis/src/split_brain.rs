@@ -13,6 +13,8 @@ use crate::{
 struct Overlap {
     start: Time,
     end: Time,
+    /// The log of one side ends then, but its daemon may have run for longer.
+    may_have_lasted: bool,
     sides: [Nodes; 2],
 }
 
@@ -34,8 +36,9 @@ pub(crate) fn incidents(timeline: &Timeline<'_>) -> Vec<Incident> {
     // Each pair of nodes from the two sides shows the same split.
     overlaps.dedup_by(|next, first| {
         let is_same = next.start <= first.end;
-        if is_same {
-            first.end = first.end.max(next.end);
+        if is_same && first.end < next.end {
+            first.end = next.end;
+            first.may_have_lasted = next.may_have_lasted;
         }
         is_same
     });
@@ -64,6 +67,9 @@ fn overlap(timeline: &Timeline<'_>, earlier: &Span<'_>, later: &Span<'_>) -> Opt
     (start + SLACK < end || is_pair).then(|| Overlap {
         start,
         end: end.max(start),
+        may_have_lasted: [earlier, later]
+            .iter()
+            .any(|it| it.is_cut_short && it.end == End::At(end)),
         sides: [side(&one.absent), side(&other.absent)],
     })
 }
@@ -78,7 +84,10 @@ fn end_without(timeline: &Timeline<'_>, span: &Span<'_>, peer: u32) -> Time {
     end.unwrap_or(span.end.at_most(timeline.now))
 }
 
-fn incident(timeline: &Timeline<'_>, Overlap { start, end, sides }: &Overlap) -> Incident {
+fn incident(timeline: &Timeline<'_>, overlap: &Overlap) -> Incident {
+    let Overlap {
+        start, end, sides, ..
+    } = overlap;
     let [one, other] = sides.each_ref().map(|side| timeline.names.list(side));
     let lasted = *end - *start;
     let mut text = format!("two partitions had quorum at the same time: {one}, and {other}");
@@ -88,5 +97,8 @@ fn incident(timeline: &Timeline<'_>, Overlap { start, end, sides }: &Overlap) ->
     let mut problem = Problem::new(Cause::SplitBrain, &sides[0] | &sides[1], text);
     problem.measure = Some(Measure::time(lasted));
     problem.check("unless one side was fenced first, check whether both have changed shared data");
-    Incident::new(problem, *start, End::At(*end))
+    Incident {
+        may_have_lasted: overlap.may_have_lasted,
+        ..Incident::new(problem, *start, End::At(*end))
+    }
 }

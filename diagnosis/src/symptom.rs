@@ -24,6 +24,8 @@ pub(crate) struct Symptom<'a> {
     pub(crate) end: End,
     /// It may have begun some seconds after `start`.
     pub(crate) is_vague: bool,
+    /// Its witness could not observe it after `end`.
+    pub(crate) may_have_lasted: bool,
     pub(crate) measure: Option<Measure>,
     /// The event that shows its start. `None`: it was seen in a state, or it continues an earlier
     /// symptom.
@@ -57,6 +59,7 @@ impl<'a> Symptom<'a> {
             start,
             end,
             is_vague: false,
+            may_have_lasted: false,
             measure: None,
             event: None,
             remark: None,
@@ -77,6 +80,7 @@ impl<'a> Symptom<'a> {
         Self {
             to: span.about,
             end: span.end,
+            may_have_lasted: span.is_cut_short,
             ..Self::at(cause, span.row)
         }
     }

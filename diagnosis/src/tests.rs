@@ -6,6 +6,7 @@ mod history;
 mod present;
 mod restarts;
 mod stories;
+mod witnesses;
 
 use std::time::Duration;
 

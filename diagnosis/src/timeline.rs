@@ -51,7 +51,8 @@ pub(crate) struct Span<'a> {
     /// One of the nodes that the event concerns, or else its own.
     pub(crate) about: u32,
     pub(crate) end: End,
-    /// The events of its run have ended first, so it may have lasted longer.
+    /// Its run has ended first, or the connection on which it was measured, so it may have lasted
+    /// longer.
     pub(crate) is_cut_short: bool,
 }
 
@@ -258,7 +259,7 @@ impl<'a> Timeline<'a> {
             for &row in rows {
                 for mut span in open.extract_if(.., |span| span.is_ended_by(&row)) {
                     span.end = End::At(row.at);
-                    span.is_cut_short = false;
+                    span.is_cut_short = row.kind() == EventKind::PeerDown && kind != row.kind();
                     spans.push(span);
                 }
                 if row.kind() == kind && self.is_dated(row) {

@@ -27,7 +27,7 @@ pub(super) fn describe(timeline: &Timeline<'_>, group: &Group<'_>, problem: &mut
             problem.check_there("look for the node's name beside 127.0.1.1 or ::1 in /etc/hosts");
         }
         (_, Detail::Network(fault)) => host_network(timeline, group, fault, problem),
-        (_, Detail::Device(loss)) => device(&who, group, loss, problem),
+        (_, Detail::Device(loss)) => device(timeline, &who, group, loss, problem),
         (_, Detail::Arbiter(address, loss)) => {
             let address = address.map(|it| it.to_string()).unwrap_or_default();
             arbiter(timeline, &who, group, &address, loss, problem);
@@ -69,8 +69,17 @@ fn host_network(
     let who = timeline.names.list(&group.nodes);
     let peers = timeline.names.list(&group.peers);
     let link = problem.link.unwrap_or_default();
-    let has = group.tense("has", "had");
     let is = group.tense("is", "was");
+    let is_shared = group.nodes.len() > 1;
+    let (interface, has, are) = if is_shared {
+        (
+            "their interfaces",
+            group.tense("have", "had"),
+            group.tense("are", "were"),
+        )
+    } else {
+        ("its interface", group.tense("has", "had"), is)
+    };
     let state = match group.peers.len() {
         0 => format!("link {link} of {who} {is} down"),
         // Other peers may still be reachable over the link.
@@ -85,39 +94,71 @@ fn host_network(
             "compare `nft list ruleset` with the UDP ports that `ss -ulnp` shows for corosync"
         }
         NetworkFaultKind::InterfaceDown => {
-            problem.text = format!("{state}: its interface {is} down");
+            problem.text = format!("{state}: {interface} {are} down");
             "see `ip -br addr`"
         }
         NetworkFaultKind::NoCarrier => {
-            problem.text = format!("{state}: its interface {has} no carrier");
-            "see `ip -br link`; check its cable and its switch port"
+            problem.text = format!("{state}: {interface} {has} no carrier");
+            if is_shared {
+                "see `ip -br link`; check first the switch or the cable that they share"
+            } else {
+                "see `ip -br link`; check its cable and its switch port"
+            }
         }
         NetworkFaultKind::NoRoute => {
             problem.text = format!("{state}: it {has} no route to {peers}");
             "compare `ip route` with the addresses in the node list"
         }
         NetworkFaultKind::NoAddress => {
-            problem.text = format!("{state}: no interface {has} its address");
+            let has = group.tense("has", "had");
+            let address = if is_shared {
+                "their addresses"
+            } else {
+                "its address"
+            };
+            problem.text = format!("{state}: no interface {has} {address}");
             "compare `ip -br addr` with the address in the node list; the link starts when the \
              address is there, or when a reload brings the right one"
         }
         NetworkFaultKind::Unknown => {
-            problem.text = format!("{state}: its interface {is} not usable");
+            problem.text = format!("{state}: {interface} {are} not usable");
             "see `corosyncctl doctor`; that node runs a later release"
         }
     };
     problem.check_there(check);
 }
 
-fn device(who: &str, group: &Group<'_>, loss: DeviceLoss, problem: &mut Problem) {
+fn device(
+    timeline: &Timeline<'_>,
+    who: &str,
+    group: &Group<'_>,
+    loss: DeviceLoss,
+    problem: &mut Problem,
+) {
     let does = group.tense("does", "did");
     problem.text = format!("the quorum device {does} not vote for {who}: corosync-qdevice ");
     problem.text += match loss {
-        DeviceLoss::Stopped => group.tense("is not running there", "was not running there"),
-        DeviceLoss::NoVote => "is registered, but casts no vote",
-        DeviceLoss::Silent | DeviceLoss::Unknown => "is registered, but does not poll",
+        // A daemon cannot tell a program that has just started from one that does not run.
+        DeviceLoss::Stopped => group.tense(
+            "is not running there, or has not registered yet",
+            "was not running there",
+        ),
+        DeviceLoss::NoVote => group.tense(
+            "is registered, but casts no vote",
+            "was registered, but cast no vote",
+        ),
+        DeviceLoss::Silent | DeviceLoss::Unknown => group.tense(
+            "is registered, but does not poll",
+            "was registered, but did not poll",
+        ),
     };
-    problem.check_there("`journalctl -u corosync-qdevice` shows whether it reaches corosync-qnetd");
+    let mut check =
+        "`journalctl -u corosync-qdevice` shows whether it reaches corosync-qnetd".to_owned();
+    if loss == DeviceLoss::NoVote && timeline.local.view.members.len() < timeline.local.nodes.len()
+    {
+        check += "; if it does, that may have chosen another partition";
+    }
+    problem.check_there(check);
     problem.propose((loss == DeviceLoss::Stopped).then_some(Remedy::StartQdevice));
 }
 

@@ -114,6 +114,11 @@ fn a_lost_device_no_longer_counts_as_a_vote() {
     cluster.node_mut(2).terminate();
     assert_eq!(cluster.node_mut(2).wait_end(), Ended::Exit(0));
     watches[0].wait_quorum(mark, false, &[1]);
+    if cluster.spec().flavour == Flavour::Ours {
+        // The absent node must not hide that corosync-qnetd is gone.
+        let finding = wait_finding(&cluster, "device_no_vote", 1);
+        assert_eq!(finding["severity"], "critical", "{finding:#}");
+    }
     let mut devices = devices.into_iter();
     devices.next().expect("a device on node 1").stop();
     let flags = watches[0].info().flags;
