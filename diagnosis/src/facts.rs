@@ -125,6 +125,9 @@ pub struct NoDaemon {
 pub struct Pacemaker {
     /// Nodes by id. Remote nodes have none, and are left out.
     pub nodes: BTreeMap<u32, PacemakerNode>,
+    /// It knows its designated controller. Until then, it has no state of the nodes or of quorum, and
+    /// shows all nodes as unclean.
+    pub has_dc: bool,
     /// Whether it knows that there is quorum.
     pub has_quorum: bool,
     /// `stonith-enabled`: whether nodes are fenced.

@@ -46,6 +46,40 @@ pub(super) fn check(facts: &Facts, found: &mut Found) {
     let Some(pacemaker) = &facts.pacemaker else {
         return;
     };
+    if pacemaker.has_dc {
+        membership(pacemaker, local, found);
+    } else {
+        let text = "pacemaker has no DC yet, so it manages no resources and does not know the \
+                    state of the nodes";
+        found
+            .add(Warning, Cause::WithoutPacemaker, [local.node], text)
+            .check(
+                "after a start, the election takes about 20 s; see `journalctl -u pacemaker -n 30`",
+            );
+        // A new node has an empty configuration until it gets that of the others.
+        if pacemaker.nodes.is_empty() {
+            return;
+        }
+    }
+    fencing(pacemaker, local, found);
+    if pacemaker.is_own_maintenance {
+        // Ending it by hand could start the resources of an absent node a second time.
+        let text = "a takeover keeps pacemaker in maintenance mode, so nothing fails over";
+        found
+            .add(Warning, Cause::Maintenance, [], text)
+            .check("`journalctl -u corosync-takeover` on each node shows what it waits for");
+    } else if pacemaker.is_in_maintenance {
+        let text = "pacemaker is in maintenance mode and does not manage resources";
+        found.add(Note, Cause::Maintenance, [], text);
+    }
+    if pacemaker.failures > 0 {
+        let text = "pacemaker has failed resource actions; `crm_mon -1` lists them";
+        found.add(Warning, Cause::FailedActions, [], text);
+    }
+}
+
+/// Compares pacemaker's nodes and quorum with the ring's.
+fn membership(pacemaker: &Pacemaker, local: &NodeState, found: &mut Found) {
     for (&node, state) in &pacemaker.nodes {
         // Without fencing, pacemaker recovers the resources of an unclean node at once.
         if state.is_unclean && pacemaker.fences {
@@ -69,21 +103,6 @@ pub(super) fn check(facts: &Facts, found: &mut Found) {
         found
             .add(Warning, Cause::PacemakerQuorum, [], text)
             .check("see `journalctl -u pacemaker -n 30`");
-    }
-    fencing(pacemaker, local, found);
-    if pacemaker.is_own_maintenance {
-        // Ending it by hand could start the resources of an absent node a second time.
-        let text = "a takeover keeps pacemaker in maintenance mode, so nothing fails over";
-        found
-            .add(Warning, Cause::Maintenance, [], text)
-            .check("`journalctl -u corosync-takeover` on each node shows what it waits for");
-    } else if pacemaker.is_in_maintenance {
-        let text = "pacemaker is in maintenance mode and does not manage resources";
-        found.add(Note, Cause::Maintenance, [], text);
-    }
-    if pacemaker.failures > 0 {
-        let text = "pacemaker has failed resource actions; `crm_mon -1` lists them";
-        found.add(Warning, Cause::FailedActions, [], text);
     }
 }
 

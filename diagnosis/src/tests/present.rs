@@ -622,6 +622,7 @@ fn pacemaker_is_compared_with_the_ring() {
     let nodes = [(1, online), (2, online), (3, online)].into();
     let good = Pacemaker {
         nodes,
+        has_dc: true,
         has_quorum: true,
         fences: true,
         ..Pacemaker::default()
@@ -663,6 +664,31 @@ fn pacemaker_is_compared_with_the_ring() {
         }),
         expected
     );
+}
+
+#[test]
+fn a_pacemaker_without_a_dc_says_nothing_about_the_nodes() {
+    let unclean = PacemakerNode {
+        is_unclean: true,
+        ..PacemakerNode::default()
+    };
+    let starting = Pacemaker {
+        nodes: [(1, unclean), (2, unclean)].into(),
+        fences: true,
+        ..Pacemaker::default()
+    };
+    let new = Pacemaker {
+        fences: true,
+        lacks_fence_device: true,
+        ..Pacemaker::default()
+    };
+    for pacemaker in [starting, new] {
+        let facts = Facts {
+            pacemaker: Some(pacemaker),
+            ..Cluster::new(2).facts(1)
+        };
+        assert_eq!(brief(&facts), [(Cause::WithoutPacemaker, Warning, vec![1])]);
+    }
 }
 
 #[test]

@@ -37,6 +37,7 @@ impl Cluster {
             lasted_ms: 0,
         };
         let pacemaker = Pacemaker {
+            has_dc: true,
             has_quorum: true,
             fences: true,
             fencings: vec![fencing],

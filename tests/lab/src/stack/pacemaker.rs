@@ -43,9 +43,15 @@ impl Pacemaker {
     /// [`Spec::hosts`](crate::Spec::hosts).
     #[must_use]
     pub fn start(cluster: &Cluster) -> Self {
+        Self::start_with(cluster, CIB)
+    }
+
+    /// The same with another CIB.
+    #[must_use]
+    pub fn start_with(cluster: &Cluster, cib: &str) -> Self {
         let mut pacemaker = Self::default();
         for number in 1..=cluster.spec().nodes {
-            install_cib(cluster, number);
+            install_cib(cluster, number, cib);
             pacemaker.start_node(cluster, number);
         }
         pacemaker
@@ -230,9 +236,9 @@ pub fn running_on(cluster: &Cluster) -> BTreeSet<NodeNumber> {
 
 /// Installs the initial configuration: no fencing; resources stop without quorum and do not move
 /// while there is quorum.
-fn install_cib(cluster: &Cluster, number: NodeNumber) {
+fn install_cib(cluster: &Cluster, number: NodeNumber, cib: &str) {
     let path = cluster.node(number).directory().join("cib.xml");
-    fs::write(&path, CIB).expect("write a file");
+    fs::write(&path, cib).expect("write a file");
     let mut command = cluster.command(number, "install");
     command
         .args(["-o", "hacluster", "-g", "haclient", "-m", "600"])

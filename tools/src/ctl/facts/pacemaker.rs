@@ -96,6 +96,7 @@ fn parse(report: &str) -> Option<Pacemaker> {
     };
     Some(Pacemaker {
         nodes: nodes.filter_map(node).collect(),
+        has_dc: first("current_dc", "present") == Some("true"),
         has_quorum: first("current_dc", "with_quorum") == Some("true"),
         fences: all("cluster_options").all(pacemaker::is_fencing_enabled),
         is_in_maintenance: first("cluster_options", "maintenance-mode") == Some("true"),
@@ -208,6 +209,7 @@ mod tests {
         };
         let expected = Pacemaker {
             nodes: [(1, online), (2, unclean), (3, PacemakerNode::default())].into(),
+            has_dc: true,
             has_quorum: true,
             failures: 1,
             fencings: vec![

@@ -7,6 +7,7 @@ use std::{
 
 use lab::{
     Cluster, Flavour, HANG, Network, NodeNumber, Spec, eventually,
+    pacemaker::Pacemaker,
     sandbox::{self, program},
     system_tests,
 };
@@ -14,16 +15,19 @@ use lab::{
 use super::history::wait_metric;
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
-    use sandbox::Need::DebianCorosync;
+    use sandbox::Need::{DebianCorosync, Pacemaker};
     system_tests![
         [] a_dead_port_and_a_pause_that_the_ring_survives_are_near_misses,
         [] a_dead_switch_is_one_incident,
+        [] a_switch_without_power_is_not_three_cables,
+        [] an_outage_that_ends_in_a_reset_of_all_nodes_has_no_known_end,
         [] a_name_that_resolves_to_loopback_is_named,
         [] a_node_on_another_port_is_not_taken_for_one_that_is_off,
         [DebianCorosync] a_node_with_the_other_daemon_is_named_on_both_sides,
         [] nodes_that_are_stopped_together_are_one_incident,
         [] both_nodes_of_a_pair_have_had_quorum,
         [] a_device_that_has_never_voted_is_among_the_missing_votes,
+        [Pacemaker] a_pacemaker_that_is_starting_has_no_unclean_nodes,
         [] misspelt_and_ignored_settings_are_findings,
     ]
 }
@@ -138,6 +142,55 @@ fn a_dead_switch_is_one_incident() {
     assert!(!text.contains("switch of node"), "{text}");
 }
 
+fn a_switch_without_power_is_not_three_cables() {
+    let cluster = Cluster::start(with_conf(1_000));
+    (1..=3).for_each(|number| cluster.network().set_cable(number, false));
+    for number in 1..=3 {
+        wait_for(
+            &cluster,
+            number,
+            "doctor",
+            &["no carrier", "there is no quorum"],
+        );
+    }
+    (1..=3).for_each(|number| cluster.network().set_cable(number, true));
+    let words = [
+        "Event logs from nodes 1 (node1), 2 (node2) and 3",
+        "had no carrier",
+    ];
+    let text = wait_for(&cluster, 1, "history", &words);
+    assert!(
+        text.contains("the switch or the cable that they share") && !text.contains("its cable"),
+        "{text}"
+    );
+}
+
+fn an_outage_that_ends_in_a_reset_of_all_nodes_has_no_known_end() {
+    let mut cluster = Cluster::start(with_conf(1_000));
+    cluster.network().lose_on(0, 100);
+    for number in 1..=3 {
+        wait_for(
+            &cluster,
+            number,
+            "history",
+            &["had no quorum", "othing arrives from"],
+        );
+    }
+    for number in 1..=3 {
+        cluster.node_mut(number).kill();
+    }
+    cluster.network().heal();
+    for number in 1..=3 {
+        cluster.start_node(number);
+    }
+    let text = wait_for(&cluster, 1, "doctor", &["3 of 3 nodes have reported"]);
+    let outage = text.lines().find(|line| line.contains("was down"));
+    assert!(
+        outage.is_some_and(|line| line.ends_with("its end was not recorded")),
+        "{text}"
+    );
+}
+
 fn a_name_that_resolves_to_loopback_is_named() {
     let mut cluster = Cluster::new(with_conf(1_000));
     let own = Network::address(3).to_string();
@@ -233,6 +286,32 @@ fn a_device_that_has_never_voted_is_among_the_missing_votes() {
     cluster.node_mut(2).terminate();
     let missing = "so far; missing votes: node 2 (node2), and the quorum device";
     wait_for(&cluster, 1, "history", &[missing]);
+}
+
+fn a_pacemaker_that_is_starting_has_no_unclean_nodes() {
+    // The first election waits for `dc-deadtime`.
+    let cib = r#"<cib crm_feature_set="3.16.1" validate-with="pacemaker-3.9" epoch="1" num_updates="0" admin_epoch="0">
+  <configuration>
+    <crm_config>
+      <cluster_property_set id="options">
+        <nvpair id="options-deadtime" name="dc-deadtime" value="1h"/>
+      </cluster_property_set>
+    </crm_config>
+    <nodes><node id="1" uname="node1"/><node id="2" uname="node2"/></nodes>
+    <resources/>
+    <constraints/>
+  </configuration>
+  <status/>
+</cib>"#;
+    let cluster = pair("two_node: 1");
+    let _pacemaker = Pacemaker::start_with(&cluster, cib);
+    let text = wait_for(&cluster, 1, "doctor", &["there is no fence device"]);
+    assert!(
+        text.contains("pacemaker has no DC yet")
+            && !text.contains("unclean")
+            && !text.contains("has not noticed"),
+        "{text}"
+    );
 }
 
 fn misspelt_and_ignored_settings_are_findings() {
