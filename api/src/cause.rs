@@ -95,7 +95,12 @@ words! {
         WaitsForAll "waits_for_all"
         Bootstrap "bootstrap"
         NoVotes "no_votes"
+        /// The lease has expired, and the votes do not say why.
         NoRing "no_ring"
+        /// The lease has expired while the vote of the quorum device was awaited.
+        DeviceLate "device_late"
+        /// The node has rejoined others that may have gone on without it.
+        CutOff "cut_off"
     }
 }
 
@@ -106,8 +111,8 @@ pub struct QuorumReason {
     pub cause: QuorumCause,
     /// The same as a clause, with the numbers.
     pub reason: String,
-    /// The voters that are not members, or whose votes do not count. Empty for `no_ring`, when
-    /// that is not known yet.
+    /// The voters that are not members, or whose votes do not count. Empty for `no_ring`,
+    /// `device_late` and `cut_off`, which do not come from a count of the votes.
     #[serde(default)]
     pub absent: Vec<u32>,
     /// The vote of the quorum device is missing.
@@ -116,15 +121,39 @@ pub struct QuorumReason {
 }
 
 impl QuorumReason {
-    /// The lease has expired before the votes of a new ring were counted.
+    /// The lease has expired: the token was late, a new ring was, or this node was paused.
     pub fn no_ring() -> Self {
+        Self::without_count(QuorumCause::NoRing, LEASE_EXPIRED.to_owned())
+    }
+
+    /// The same while the members need an arbiter that is silent.
+    pub fn arbiter_silent() -> Self {
+        let reason = format!("{LEASE_EXPIRED}, and the arbiter does not answer");
+        Self::without_count(QuorumCause::DeviceLate, reason)
+    }
+
+    /// The same while a new ring waits for the quorum device.
+    pub fn device_undecided() -> Self {
+        let reason = format!("{LEASE_EXPIRED}, and {}", crate::Wait::Device);
+        Self::without_count(QuorumCause::DeviceLate, reason)
+    }
+
+    /// The lease was ended early, when the node rejoined the others.
+    pub fn cut_off() -> Self {
+        let reason = "this node was out of the ring, and other nodes may have gone on without it";
+        Self::without_count(QuorumCause::CutOff, reason.to_owned())
+    }
+
+    fn without_count(cause: QuorumCause, reason: String) -> Self {
         Self {
-            cause: QuorumCause::NoRing,
-            reason: "the ring broke, and no new one formed in time".to_owned(),
+            cause,
+            reason,
             ..Self::default()
         }
     }
 }
+
+const LEASE_EXPIRED: &str = "the quorum lease was not renewed in time";
 
 causes! {
     /// Why a peer is unreachable.

@@ -285,6 +285,9 @@ events! {
         /// The nodes that it last knew to have the latest changes.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         current: Vec<u32>,
+        /// For `outdated`: see [`Quorum::behind_since_ms`](crate::Quorum::behind_since_ms).
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        behind_since_ms: Option<u64>,
     },
     /// An arbiter has begun to answer.
     ArbiterAnswers "arbiter_answers" {
@@ -412,6 +415,14 @@ events! {
     EventsMissing "events_missing" {
         /// How many.
         count: u64,
+    },
+    /// A node with arbiters has quorum, and has all changes so far: on Proxmox VE, its pmxcfs has
+    /// synchronised. That holds until `fell_behind`, or until the end of the run.
+    CaughtUp "caught_up",
+    /// That has not held for some seconds.
+    FellBehind "fell_behind" {
+        /// When it last held, in Unix time.
+        since_ms: u64,
     },
 }
 
@@ -543,6 +554,8 @@ impl NodeEvent {
             | Self::Admitted { .. }
             | Self::DeviceVotes
             | Self::ArbiterAnswers { .. }
+            | Self::CaughtUp
+            | Self::FellBehind { .. }
             | Self::Reloaded { .. }
             | Self::KeyChanged { .. }
             | Self::DiskWorks { .. } => false,

@@ -6,6 +6,7 @@ use crate::{
     Remedy,
     cause::{ArbiterLoss, PreviousRun, QuorumReason, RejectCause},
     event::{LostPercent, NodeEvent, PeerLink, StoredFiles},
+    time::utc,
 };
 
 impl fmt::Display for NodeEvent {
@@ -183,7 +184,13 @@ fn sentence(event: &NodeEvent) -> String {
             arbiter,
             cause,
             current,
-        } => arbiter_lost(*arbiter, *cause, current),
+            behind_since_ms,
+        } => arbiter_lost(*arbiter, *cause, current, *behind_since_ms),
+        CaughtUp => "this node is up to date with the cluster's changes".to_owned(),
+        FellBehind { since_ms } => format!(
+            "this node may lack changes that other nodes have made since {}",
+            utc(*since_ms)
+        ),
         ArbiterAnswers { arbiter } => format!("the arbiter at {arbiter} answers"),
         ClientCutOff {
             program, pid, rule, ..
@@ -262,7 +269,12 @@ fn sentence(event: &NodeEvent) -> String {
     }
 }
 
-fn arbiter_lost(arbiter: SocketAddr, cause: ArbiterLoss, current: &[u32]) -> String {
+fn arbiter_lost(
+    arbiter: SocketAddr,
+    cause: ArbiterLoss,
+    current: &[u32],
+    behind_since_ms: Option<u64>,
+) -> String {
     match cause {
         ArbiterLoss::Duplicate => {
             format!("two machines answer as the arbiter at {arbiter}, so its vote does not count")
@@ -271,8 +283,9 @@ fn arbiter_lost(arbiter: SocketAddr, cause: ArbiterLoss, current: &[u32]) -> Str
             "this node lacks the secret of the arbiter at {arbiter}, and cannot ask for its vote"
         ),
         ArbiterLoss::Outdated => format!(
-            "the arbiter at {arbiter} waits for {}, which may have made changes that this node lacks",
-            any_of(current)
+            "the arbiter at {arbiter} waits for {}, {}",
+            any_of(current),
+            missed_changes("this node", behind_since_ms)
         ),
         ArbiterLoss::NoRecord => {
             format!("the arbiter at {arbiter} has no record of which nodes have the latest changes")
@@ -282,6 +295,16 @@ fn arbiter_lost(arbiter: SocketAddr, cause: ArbiterLoss, current: &[u32]) -> Str
             format!("the arbiter at {arbiter} does not answer")
         }
     }
+}
+
+/// The clause after the nodes for which an arbiter waits. `node` is the outdated one, and `since_ms`
+/// its [`behind_since_ms`](crate::Quorum::behind_since_ms).
+pub fn missed_changes(node: &str, since_ms: Option<u64>) -> String {
+    let changes = match since_ms {
+        Some(time) => format!("since {} that {node} lacks", utc(time)),
+        None => format!("that {node} lacks (its history does not show since when)"),
+    };
+    format!("which may have made changes {changes}; forced quorum gives them up")
 }
 
 /// "node 1", or "one of nodes 1 and 2".

@@ -226,6 +226,10 @@ remedies! {
     ReplaceArbiter "replace_arbiter" { address: String } =>
         "if the machine or the invitation was lost, repeat the command with `--replace {address}`"
         [quote address]
+    /// An arbiter answers no node, which it also does if it has lost its key.
+    ReinviteArbiter "reinvite_arbiter" { address: String } =>
+        "if that machine was reinstalled or lacks the key, run `corosyncctl arbiter add {address} \
+         --replace {address}` on a node, and join it with the new invitation" [quote address]
     /// The DLM runs on a node whose daemon should stop.
     StopDlm "stop_dlm" =>
         "unless pacemaker manages the DLM, stop the users of any lockspaces there (unmount GFS2, \

@@ -266,6 +266,10 @@ pub struct Quorum {
     pub is_changing: bool,
     /// Why the votes of this node's file are not active, and what to do.
     pub obstacle: Option<String>,
+    /// The Unix time at which this node last had quorum and all changes so far: on Proxmox VE, with a
+    /// synchronised pmxcfs. It may lack later ones. `None` while it has them, without arbiters, and
+    /// if its history does not show that time.
+    pub behind_since_ms: Option<u64>,
     /// The options of the `quorum` section that are active.
     pub options: Vec<QuorumOption>,
     /// `None` if no quorum device is configured or registered.

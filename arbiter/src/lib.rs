@@ -170,7 +170,9 @@ impl Arbiter {
             if let Some(suppressed) = self.strangers.admit(now, key, None) {
                 warn!(
                     %from, %key, suppressed,
-                    "ignoring an unknown cluster: `corosync-arbiter join` adds one"
+                    "ignoring an unknown cluster: `corosync-arbiter join` takes its invitation; if \
+                     that is lost, as after a reinstallation, `corosyncctl arbiter add ADDRESS \
+                     --replace ADDRESS` on a node prints a new one"
                 );
             }
             return None;

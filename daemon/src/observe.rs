@@ -5,6 +5,7 @@
 mod history_files;
 mod history_writer;
 mod time_of_day;
+mod up_to_date;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -52,6 +53,10 @@ pub(crate) struct Observer {
     /// Disconnections since the last one that was logged.
     cut_offs_suppressed: u64,
     pauses: Throttle<std::time::Instant>,
+    /// Only with arbiters can a node be outdated.
+    has_arbiters: bool,
+    /// What the history thread has found, until the loop takes it.
+    up_to_date_ms: Option<u64>,
 }
 
 /// The events of this run, for the metrics.
@@ -131,6 +136,8 @@ impl Observer {
             cut_offs_suppressed: 0,
             pauses: Throttle::default(),
             cut_offs: Throttle::default(),
+            has_arbiters: !config.executive.arbiters.arbiters.is_empty(),
+            up_to_date_ms: None,
         })
     }
 
@@ -138,6 +145,9 @@ impl Observer {
     /// sockets are bound: they prove that no other daemon is running.
     pub(crate) fn begin(&self) -> HistoryWriter {
         self.writer.begin();
+        if self.has_arbiters {
+            self.writer.find_up_to_date();
+        }
         self.writer.clone()
     }
 
@@ -290,6 +300,7 @@ impl Observer {
         };
         match news {
             News::Disk(error) => self.note_disk(StoredFiles::History, error.as_deref()),
+            News::WasUpToDate(until_ms) => self.up_to_date_ms = Some(until_ms),
             // The start was logged before the history was read.
             News::Kept(row) if row.kind() == EventKind::Started => self.count(*row),
             News::Kept(row) => {
@@ -298,6 +309,11 @@ impl Observer {
             }
         }
         true
+    }
+
+    /// The Unix time until which earlier runs have had all changes, once the history has shown it.
+    pub(crate) const fn take_up_to_date(&mut self) -> Option<u64> {
+        self.up_to_date_ms.take()
     }
 
     /// Adds the latest events, and what is known of the state directory.

@@ -316,7 +316,7 @@ impl<'a> Executor<'a> {
             self.take_file_job(now, cx),
             self.take_arbiter_secret(now, cx),
             self.take_call(now, cx),
-            self.io.observer.take_news(cx),
+            self.take_history_news(now, cx),
             self.take_invitation(cx),
             self.take_network(cx),
             self.io.crash_notifier.poll_started(cx),
@@ -326,6 +326,14 @@ impl<'a> Executor<'a> {
             // messages.
             waker.wake_by_ref();
         }
+    }
+
+    fn take_history_news(&mut self, now: Instant, cx: &mut Context<'_>) -> bool {
+        let has_news = self.io.observer.take_news(cx);
+        if let Some(until_ms) = self.io.observer.take_up_to_date() {
+            self.node.handle(now, NodeInput::WasUpToDate { until_ms });
+        }
+        has_news
     }
 
     /// A write to the state directory has completed or failed.

@@ -77,6 +77,8 @@ pub(crate) fn log_event_in(what: &NodeEvent, context: &EventContext) {
         | Kind::SlowToken
         | Kind::ArbiterLost
         | Kind::ArbiterAnswers
+        | Kind::CaughtUp
+        | Kind::FellBehind
         | Kind::DeviceLost
         | Kind::DeviceVotes => log!("services::votequorum::event"),
         Kind::Reloaded | Kind::ReloadRefused | Kind::KeyChanged => log!("services::cfg::event"),

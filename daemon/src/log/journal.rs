@@ -138,6 +138,8 @@ pub(crate) const fn message_id(kind: EventKind) -> &'static str {
         EventKind::SlowToken => "d4367bc4617f4b448f0906a69d917898",
         EventKind::ArbiterLost => "6b0d52c7e3a94f1d8a27c94e05b6f318",
         EventKind::ArbiterAnswers => "d41e8f36097b4c5aa3f2b7c1586e9d04",
+        EventKind::CaughtUp => "0c9e691824b043c38d637daa2cc6315d",
+        EventKind::FellBehind => "ee5af4c9c86f4935b32224e6d84eb1a7",
         EventKind::DeviceLost => "af04b12158be4317b45ce97197b4bf65",
         EventKind::DeviceVotes => "589dbb09c1bd4dec91b1fe0c1ecc11de",
         EventKind::ClaimGranted => "5edc229de65a4a68b8e300948a2a1bca",

@@ -181,24 +181,7 @@ impl HistoryFiles {
                 is_late = false;
                 continue;
             }
-            let Ok(file) = File::open(self.path(number)) else {
-                continue;
-            };
-            let mut reader = BufReader::new(file);
-            loop {
-                let mut row = Vec::new();
-                match reader
-                    .by_ref()
-                    .take(ROW_BYTES_MAX)
-                    .read_until(b'\n', &mut row)
-                {
-                    Ok(1..) => {}
-                    Ok(0) | Err(_) => break,
-                }
-                // A crash can leave half a row.
-                if !row.ends_with(b"}\n") {
-                    continue;
-                }
+            for row in self.rows_of(number) {
                 let Some(time) = time_of(&row) else { continue };
                 has_begun |= since.includes(time);
                 if !has_begun {
@@ -237,6 +220,42 @@ impl HistoryFiles {
         last.is_some_and(|last| {
             !since.includes(last) && first().is_some_and(|first| first.time_ms <= last.time_ms)
         })
+    }
+
+    /// The events from the last row for which `is_first` holds. Empty if there is none. Segments are
+    /// read only as far as they are needed.
+    pub(super) fn events_from_last(
+        &self,
+        is_first: fn(&[u8]) -> bool,
+    ) -> impl Iterator<Item = Event> {
+        let segments = self.segments().unwrap_or_default();
+        let first = segments
+            .iter()
+            .enumerate()
+            .rev()
+            .find_map(|(index, number)| {
+                let rows = self.rows_of(*number).enumerate();
+                let (row, _) = rows.filter(|(_, row)| is_first(row)).last()?;
+                Some((index, row))
+            });
+        let (index, row) = first.unwrap_or((segments.len(), 0));
+        let rows = segments
+            .into_iter()
+            .skip(index)
+            .flat_map(|number| self.rows_of(number));
+        rows.skip(row)
+            .filter_map(|row| serde_json::from_slice(&row).ok())
+    }
+
+    /// The whole rows of a segment. A crash can leave half a row.
+    fn rows_of(&self, number: u64) -> impl Iterator<Item = Vec<u8>> + use<> {
+        let mut reader = File::open(self.path(number)).ok().map(BufReader::new);
+        let next = move || {
+            let mut row = Vec::new();
+            let mut rest = reader.as_mut()?.take(ROW_BYTES_MAX);
+            matches!(rest.read_until(b'\n', &mut row), Ok(1..)).then_some(row)
+        };
+        std::iter::from_fn(next).filter(|row| row.ends_with(b"}\n"))
     }
 
     /// The last whole row, if there is one.

@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::{
     history_files::{EventLog, HistoryFiles, Since},
     time_of_day::TimeOfDay,
+    up_to_date,
 };
 use crate::{
     clock::{unix_ms, uptime},
@@ -38,10 +39,13 @@ pub(super) enum News {
     Disk(Option<String>),
     /// The thread has detected and recorded this event.
     Kept(Box<Event>),
+    /// Earlier runs have had all changes of the cluster until this Unix time.
+    WasUpToDate(u64),
 }
 
 enum Request {
     Begin,
+    FindUpToDate,
     Row(Box<Event>),
     Read {
         since: Since,
@@ -101,6 +105,11 @@ impl HistoryWriter {
     pub(super) fn begin(&self) {
         // The queue is empty.
         let _ = self.requests.try_send(Request::Begin);
+    }
+
+    /// Asks for [`News::WasUpToDate`]. That may read the whole history.
+    pub(super) fn find_up_to_date(&self) {
+        let _ = self.requests.try_send(Request::FindUpToDate);
     }
 
     /// Appends a row. If the disk has not responded for a long time, the row is counted as lost.
@@ -220,6 +229,12 @@ impl WriterThread {
             }
             match request {
                 Ok(Request::Begin) => self.begin(),
+                Ok(Request::FindUpToDate) => {
+                    let events = self.history.events_from_last(up_to_date::is_turning_point);
+                    if let Some(until_ms) = up_to_date::until_ms(events) {
+                        let _ = self.tell.try_send(News::WasUpToDate(until_ms));
+                    }
+                }
                 Ok(Request::Row(row)) => {
                     self.ahead = self
                         .ahead

@@ -149,6 +149,7 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
             arbiter: address,
             cause: api::ArbiterLoss::Silent,
             current: Vec::new(),
+            behind_since_ms: None,
         },
         NodeEvent::ArbiterAnswers { arbiter: address },
         // A client chooses its name, and must not be able to choose the id.
@@ -214,6 +215,8 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
         },
         NodeEvent::DiskWorks { files },
         NodeEvent::EventsMissing { count: 3 },
+        NodeEvent::CaughtUp,
+        NodeEvent::FellBehind { since_ms: 1 },
     ]
 }
 

@@ -201,6 +201,11 @@ fn arbiter(
         ArbiterLoss::Silent | ArbiterLoss::Unknown => {
             let does = group.tense("does", "did");
             problem.text = format!("the arbiter {address} {does} not answer {who}");
+            // It ignores a key that it does not have. Its replacement has to reach all nodes.
+            if timeline.is_whole() && group.nodes.len() == timeline.local.nodes.len() {
+                let address = address.to_owned();
+                problem.propose(Remedy::ReinviteArbiter { address });
+            }
             "on its machine, check `systemctl status corosync-arbiter`, `corosync-arbiter list` \
              and the firewall; during an upgrade, its log shows whether it has another release"
         }
@@ -216,31 +221,45 @@ fn outdated(
     problem: &mut Problem,
 ) {
     let mut current = Nodes::new();
+    let mut times = Vec::new();
     for symptom in &group.symptoms {
-        if let Some(NodeEvent::ArbiterLost { current: then, .. }) = symptom.event.map(|it| &it.what)
+        if let Some(NodeEvent::ArbiterLost {
+            current: then,
+            behind_since_ms,
+            ..
+        }) = symptom.event.map(|it| &it.what)
         {
             current.extend(then);
+            times.extend(*behind_since_ms);
         } else if let Some(state) = timeline.state(symptom.from) {
             let refusing = state
                 .arbiters()
                 .iter()
                 .filter(|it| it.status == ArbiterStatus::Outdated);
             current.extend(refusing.flat_map(|it| &it.current));
+            times.extend(state.quorum.as_ref().and_then(|it| it.behind_since_ms));
         }
     }
     let one_of = if current.len() > 1 { "one of " } else { "" };
     let nodes = format!("{one_of}{}", timeline.names.list(&current));
     let waits = group.tense("waits", "waited");
-    problem.text = format!(
-        "the arbiter {address} {waits} for {nodes}, which may have made changes without {who}"
-    );
-    if group.symptoms.iter().any(|symptom| symptom.end.is_open()) {
-        problem.check(format!(
-            "{}; {}",
-            Remedy::BringBackVoters { nodes },
-            Remedy::ForceQuorum
-        ));
+    problem.text = format!("the arbiter {address} {waits} for {nodes}, ");
+    if !group.end().is_open() {
+        problem.text += &format!("which may have made changes without {who}");
+        return;
     }
+    // The partition has the changes of the member that was up to date last.
+    let since_ms = times.into_iter().max();
+    let subject = match group.nodes.len() {
+        1 => who.to_owned(),
+        _ => format!("the partition of {who}"),
+    };
+    problem.text += &api::missed_changes(&subject, since_ms);
+    problem.check(format!(
+        "{}; {}",
+        Remedy::BringBackVoters { nodes },
+        Remedy::ForceQuorum
+    ));
 }
 
 fn exit(timeline: &Timeline<'_>, group: &Group<'_>, problem: &mut Problem) {

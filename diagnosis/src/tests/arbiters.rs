@@ -77,3 +77,47 @@ fn a_qdevice_is_worth_a_note_only_on_proxmox() {
     assert_eq!(on_proxmox(pair(&[])), [(Cause::QuorumInTurn, Note, vec![])]);
     assert_eq!(on_proxmox(pair(&[arbiter(&[1, 2])])), []);
 }
+
+#[test]
+fn an_arbiter_is_replaced_only_if_it_answers_no_node() {
+    let silent = Arbiter {
+        status: ArbiterStatus::Silent,
+        ..arbiter(&[1, 2])
+    };
+    let mut cluster = pair(&[silent]);
+    let command = "corosyncctl arbiter add 192.0.2.9:5404 --replace 192.0.2.9:5404";
+    let advice = remedies(&cluster.facts(1));
+    assert!(advice.contains(command), "{advice}");
+    let quorum = cluster.on(2).quorum.as_mut().unwrap();
+    quorum.device.as_mut().unwrap().arbiters[0].status = ArbiterStatus::Votes;
+    let advice = remedies(&cluster.facts(1));
+    assert!(!advice.to_lowercase().contains("replace"), "{advice}");
+}
+
+#[test]
+fn an_outdated_node_says_since_when_as_far_as_it_knows() {
+    for (since_ms, changes) in [
+        (
+            Some(EPOCH_MS),
+            "since 2027-01-15 08:00:00 UTC that node 1 lacks",
+        ),
+        (
+            None,
+            "that node 1 lacks (its history does not show since when)",
+        ),
+    ] {
+        let mut cluster = pair(&[Arbiter {
+            status: ArbiterStatus::Outdated,
+            ..arbiter(&[2])
+        }]);
+        cluster.on(1).view.members = vec![1];
+        cluster.on(1).quorum.as_mut().unwrap().behind_since_ms = since_ms;
+        assert_eq!(
+            cluster.diagnose().findings[0].problem.text,
+            format!(
+                "the arbiter 192.0.2.9:5404 waits for node 2, which may have made changes \
+                 {changes}; forced quorum gives them up"
+            )
+        );
+    }
+}

@@ -19,7 +19,7 @@ fn event(kind: Kind, fields: Value) -> NodeEvent {
         }
     };
     set("by by_ms count link percent pid status uid", json!(0));
-    set("mtu_bytes waited_ms", json!(0));
+    set("mtu_bytes since_ms waited_ms", json!(0));
     set("cause directory error files fingerprint name", json!(""));
     set("program reason rule time version way", json!(""));
     set("absent joined silent", json!([]));

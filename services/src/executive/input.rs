@@ -34,6 +34,12 @@ pub enum NodeInput<'a, 'buffer> {
     WaitFor(&'a str),
     /// Lets a node that is [outside](Executive::outside) start membership.
     Enter(Restored),
+    /// What the history says about earlier runs: see [`api::NodeEvent::CaughtUp`]. It may come at any
+    /// time, or never, because only texts depend on it.
+    WasUpToDate {
+        /// When the node last had all changes, in Unix time.
+        until_ms: u64,
+    },
 
     // The network.
     /// Datagrams from other nodes, in the order in which they arrived.

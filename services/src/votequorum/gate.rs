@@ -144,6 +144,7 @@ pub(super) struct ArbiterFacts<'a> {
     pub(super) node: &'a NodeVotes,
     pub(super) ring: RingWatch,
     pub(super) replica: Replica<'a>,
+    pub(super) behind_since_ms: Option<u64>,
 }
 
 /// How often lost nodes are asked whether they still hold a lease.
@@ -557,6 +558,7 @@ impl ViewGate {
             current: route.ring().take_if(|_| route.is_current()),
             is_announced: matches!(route, Route::Open(_)),
             replica: facts.replica,
+            behind_since_ms: facts.behind_since_ms,
             view: &self.announced.members,
             is_unrivalled: self.holders.expire_at(now).is_none(),
             absence_max: self.absence_max,

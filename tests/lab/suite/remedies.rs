@@ -76,7 +76,7 @@ fn test_of(kind: RemedyKind) -> &'static str {
         CompleteNewCluster => name(&changes::the_votes_of_a_former_cluster_do_not_count),
         UndoJoin => name(&changes::a_join_behind_a_firewall_fails_and_costs_no_quorum),
         ForceLocks => name(&sessions::what_cannot_be_safe_is_refused_with_its_reason),
-        ReplaceArbiter => {
+        ReplaceArbiter | ReinviteArbiter => {
             name(&arbiter::an_arbiter_that_has_lost_its_key_is_replaced_at_the_same_address)
         }
         RepairArbiterDisk => {

@@ -152,7 +152,7 @@ fn full_state() -> Value {
     let quorum = json!({
         "cause": "majority", "reason": "text", "decisive": [1], "voter_sets": ["text"], "without_vote": [2],
         "force": "temporary", "is_adjusted": true,
-        "obstacle": "text", "options": ["two_node"],
+        "obstacle": "text", "behind_since_ms": 1, "options": ["two_node"],
         "device": {
             "model": "net", "name": "text", "arbiters": [{ "addresses": [address], "status": "votes", "round_trip_ms": 1, "current": [1], "record_lost_ms": 1 }],
         },

@@ -197,8 +197,7 @@ impl Arbiters {
         }
     }
 
-    /// Sends the claims that are due, and reports what has changed. Returns whether the claimed
-    /// side has.
+    /// Sends the claims that are due. Returns whether the claimed side has changed.
     ///
     /// `silent_at`: when a member will count as silent, unless it is heard before. An answer that
     /// is younger than `recent` has then arrived after the fault.
@@ -244,12 +243,18 @@ impl Arbiters {
             self.send(now, out);
         }
         self.probe_at = self.next_probe(silent_at, recent);
-        out.events(
-            self.contacts
-                .iter_mut()
-                .filter_map(|contact| contact.news(now)),
-        );
         is_new
+    }
+
+    /// Reports the arbiters that have become usable or unusable.
+    pub(super) fn report_news(
+        &mut self,
+        now: Instant,
+        behind_since_ms: Option<u64>,
+        out: &mut Outbox,
+    ) {
+        let contacts = self.contacts.iter_mut();
+        out.events(contacts.filter_map(|contact| contact.news(now, behind_since_ms)));
     }
 
     /// The number of arbiters that have granted the claimed side.
@@ -470,7 +475,7 @@ impl Arbiters {
 
     /// Whether most arbiters answer, on any path. `hears` covers relayed answers, but only
     /// `has_own_path` stays true through a pause of this daemon.
-    pub(super) fn is_alive(&self, now: Instant) -> bool {
+    pub(crate) fn is_alive(&self, now: Instant) -> bool {
         self.has_own_path(now) || self.hears(now, SILENCE)
     }
 
@@ -652,7 +657,7 @@ impl Contact {
     }
 
     /// An event if the arbiter has become usable or unusable.
-    fn news(&mut self, now: Instant) -> Option<NodeEvent> {
+    fn news(&mut self, now: Instant, behind_since_ms: Option<u64>) -> Option<NodeEvent> {
         let status = self.status(now);
         let is_usual = match status {
             // Each new node lacks the secret for a moment.
@@ -673,6 +678,11 @@ impl Contact {
                 arbiter,
                 cause,
                 current: self.current(),
+                behind_since_ms: if status == ArbiterStatus::Outdated {
+                    behind_since_ms
+                } else {
+                    None
+                },
             },
             None => NodeEvent::ArbiterAnswers { arbiter },
         })

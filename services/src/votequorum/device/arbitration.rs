@@ -93,6 +93,8 @@ pub(crate) struct Situation<'a> {
     /// The view of that ring is announced.
     pub(crate) is_announced: bool,
     pub(crate) replica: Replica<'a>,
+    /// For the event that says that this node is outdated.
+    pub(crate) behind_since_ms: Option<u64>,
     /// The members that clients were last told of.
     pub(crate) view: &'a [u32],
     /// No lost node can be running with quorum.
@@ -253,6 +255,8 @@ impl Arbitration {
         let has_new_side = self
             .arbiters
             .advance(now, self.silent_at(situation), recent, out);
+        self.arbiters
+            .report_news(now, situation.behind_since_ms, out);
         if has_new_votes || has_new_side {
             self.is_winning = votes.is_some_and(|votes| self.wins(votes, self.arbiters.claimed()));
         }

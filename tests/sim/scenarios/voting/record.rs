@@ -263,3 +263,63 @@ fn of_four_nodes_a_half_needs_one_node_of_the_last_half() {
     assert_eq!(world.stored_current(0), [2, 3]);
     world.check_invariants();
 }
+
+#[test]
+fn a_node_that_is_alone_names_the_arbiter_when_its_lease_expires() {
+    let mut world = cluster(seed!(), 2, options(2, &[0]));
+    world.power_off(1);
+    fail_over(&mut world, &["a"]);
+    world.node_events = Some(Vec::new());
+    world.stop_arbiter(0);
+    world.run_for(LONG);
+    assert_eq!(
+        logged(&world, 0, "quorum_lost"),
+        ["quorum lost: the quorum lease was not renewed in time, and the arbiter does not answer"]
+    );
+}
+
+#[test]
+fn an_outdated_node_says_since_when_it_lacks_changes() {
+    let mut world = cluster(seed!(), 2, options(2, &[0]));
+    world.node_events = Some(Vec::new());
+    world.run_for(LONG);
+    let unix_ms = |world: &World| api::milliseconds(world.nodes()[1].wall_clock.read(world.now()));
+    let cut_ms = unix_ms(&world);
+    world.cut(["a"], ["b"]);
+    fail_over(&mut world, &["a"]);
+    let taken_over_ms = unix_ms(&world);
+    world.run_for(LONG);
+    let said = reason(&world, "b");
+    assert!(!said.contains("force"), "{said}");
+    world.power_off(0);
+    world.run_for(LONG);
+    let quorum = state(&world, "b").quorum.expect("a provider");
+    let since_ms = quorum.behind_since_ms.expect("it has been up to date");
+    // Its lease outlasts the cut, and no other node could work before that had ended.
+    assert!(
+        (cut_ms..taken_over_ms).contains(&since_ms),
+        "{cut_ms}: {since_ms}"
+    );
+    let changes = api::missed_changes("this node", Some(since_ms));
+    assert!(changes.starts_with("which may have made changes since 2027-01-15 08:00:"));
+    assert!(changes.ends_with(" UTC that this node lacks; forced quorum gives them up"));
+    assert!(reason(&world, "b").contains(&changes));
+    let lost = logged(&world, 1, "arbiter_lost");
+    assert!(lost.iter().any(|it| it.ends_with(&changes)), "{lost:?}");
+    assert_eq!(logged(&world, 1, "fell_behind").len(), 1);
+
+    power_on(&mut world, 0);
+    world.heal();
+    world.run_until_quorate(&["a", "b"], LONG);
+    world.run_for(SECOND);
+    assert_eq!(logged(&world, 1, "caught_up").len(), 1);
+    let quorum = state(&world, "b").quorum.expect("a provider");
+    assert_eq!(quorum.behind_since_ms, None);
+}
+
+/// The sentences of a node's events of one kind.
+fn logged(world: &World, node: usize, kind: &str) -> Vec<String> {
+    let events = world.node_events.iter().flatten();
+    let own = events.filter(|(index, .., event)| *index == node && event.kind().name() == kind);
+    own.map(|(.., event)| event.to_string()).collect()
+}

@@ -231,6 +231,7 @@ pub(crate) fn an_arbiter_that_has_lost_its_key_is_replaced_at_the_same_address()
     pair.wait_votes(2);
     let address = arbiter.address();
     wait_list(&pair, 1, &["silent"]);
+    wait_log(&arbiter, "arbiter add ADDRESS --replace ADDRESS");
     let add = ["arbiter", "add", &address];
     let output = pair.cluster.run_on(1, program("corosyncctl"), add);
     let said = String::from_utf8_lossy(&output.stderr);
@@ -242,6 +243,20 @@ pub(crate) fn an_arbiter_that_has_lost_its_key_is_replaced_at_the_same_address()
             arbiter.add_to(&pair.cluster, &Vec::from_iter(options.split(' ')));
         },
     );
+    wait_list(&pair, 2, &["votes"]);
+    pair.wait_votes(3);
+
+    run(arbiter.command("leave").arg("test"));
+    (1..=2).for_each(|number| wait_list(&pair, number, &["silent"]));
+    let doctor = pair.cluster.run_on(1, program("corosyncctl"), ["doctor"]);
+    let said = String::from_utf8_lossy(&doctor.stdout);
+    let address = arbiter.address();
+    let add = format!("corosyncctl arbiter add {address} ");
+    let remedy = Remedy::ReinviteArbiter { address };
+    follow(Flavour::Ours, &said, &remedy, |command| {
+        let options = command.strip_prefix(&add).expect("what `add_to` runs");
+        arbiter.add_to(&pair.cluster, &Vec::from_iter(options.split(' ')));
+    });
     wait_list(&pair, 2, &["votes"]);
     pair.wait_votes(3);
 }

@@ -29,9 +29,30 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 }
 
 fn an_outdated_node_says_whom_it_waits_for_and_force_takes_the_record() {
+    let began = utc_now();
     let mut pair = Pair::with(Tiebreaker::Arbiter);
     pair.fail_over(Fault::Kill, 1);
+    let failed_over = utc_now();
     pair.cluster.node_mut(1).kill();
+    // The time must also outlast a run in which the node has had no quorum.
+    pair.cluster.start_node(2);
+    let status = wait_said(
+        &pair.cluster,
+        2,
+        "corosyncctl",
+        "status",
+        &["waits for node 1"],
+    );
+    let status = Vec::from_iter(status.split_whitespace()).join(" ");
+    let (_, since) = status.split_once("made changes since ").expect("a time");
+    let since = &since[..began.len()];
+    assert!(
+        (&*began..=&*failed_over).contains(&since),
+        "{began}: {since}"
+    );
+    let lacks = format!("since {since} that this node lacks; forced quorum gives them up");
+    pair.cluster.node(2).wait_log(&lacks);
+    pair.cluster.node_mut(2).kill();
     pair.cluster.start_node(2);
     let said = [
         ("corosyncctl", "status"),
@@ -45,7 +66,7 @@ fn an_outdated_node_says_whom_it_waits_for_and_force_takes_the_record() {
             2,
             tool,
             command,
-            &["waits for node 1", "corosyncctl quorum force"],
+            &["waits for node 1", &lacks, "corosyncctl quorum force"],
         )
     });
     let mut watch = pair.cluster.watch(2, 1, false);
@@ -67,6 +88,12 @@ fn an_outdated_node_says_whom_it_waits_for_and_force_takes_the_record() {
         &["waits for node 2"],
     );
     assert!(!pair.cluster.watch(1, 1, false).info().quorate);
+}
+
+/// The present, as the daemon writes it. Such texts sort by their time.
+fn utc_now() -> String {
+    let now = run(std::process::Command::new("date").args(["-u", "+%F %T UTC"]));
+    now.trim().to_owned()
 }
 
 fn a_survivor_waits_for_the_disk_of_the_arbiter_without_a_gap() {
