@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use jiff::Timestamp;
+
 /// A daemon marks this often that it runs. The time of a crash is known to within this.
 pub const ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -27,34 +29,12 @@ pub fn milliseconds(time: Duration) -> u64 {
 
 /// A Unix time such as `2026-11-20 02:13:04 UTC`. The daemon knows no time zone.
 pub(crate) fn utc(unix_ms: u64) -> String {
-    const DAYS_IN_400_YEARS: u64 = 146_097;
-    let seconds = unix_ms / 1_000;
-    let days = seconds / 86_400;
-    let mut year = 1970 + days / DAYS_IN_400_YEARS * 400;
-    let mut month = 1;
-    let mut day = days % DAYS_IN_400_YEARS;
-    while let Some(rest) = day.checked_sub(days_in(year, month)) {
-        day = rest;
-        year += month / 12;
-        month = month % 12 + 1;
-    }
-    format!(
-        "{year}-{month:02}-{:02} {:02}:{:02}:{:02} UTC",
-        day + 1,
-        seconds / 3_600 % 24,
-        seconds / 60 % 60,
-        seconds % 60
-    )
-}
-
-const fn days_in(year: u64, month: u64) -> u64 {
-    let is_leap = year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
-    match month {
-        2 if is_leap => 29,
-        2 => 28,
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    }
+    let time = i64::try_from(unix_ms).ok();
+    // Another node may report any number.
+    let time = time.and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    time.unwrap_or(Timestamp::MAX)
+        .strftime("%F %T UTC")
+        .to_string()
 }
 
 /// For `#[serde(with)]`.
@@ -77,16 +57,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unix_times_are_written_with_leap_years() {
-        for (seconds, text) in [
-            (0, "1970-01-01 00:00:00 UTC"),
-            (951_868_799, "2000-02-29 23:59:59 UTC"),
-            (1_798_761_599, "2026-12-31 23:59:59 UTC"),
-            (1_798_761_600, "2027-01-01 00:00:00 UTC"),
-            (4_107_542_400, "2100-03-01 00:00:00 UTC"),
-            (13_574_563_200, "2400-02-29 00:00:00 UTC"),
-        ] {
-            assert_eq!(utc(seconds * 1_000 + 999), text);
-        }
+    fn any_unix_time_is_written_in_utc() {
+        assert_eq!(utc(1_798_761_599_999), "2026-12-31 23:59:59 UTC");
+        assert!(utc(u64::MAX).starts_with("9999-"));
     }
 }
