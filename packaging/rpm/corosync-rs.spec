@@ -105,7 +105,6 @@ if [ "$1" -eq 0 ] && [ -d /run/systemd/system ]; then systemctl disable --now co
 /usr/lib/systemd/system/corosync-restart.service
 /usr/lib/systemd/system/corosync-sbd-guard.service
 /usr/lib/systemd/system/corosync-start-delay.service
-/usr/lib/systemd/system/run-corosync-ipc.mount
 /usr/lib/sysctl.d/05-corosync-rs.conf
 /usr/share/bash-completion/completions/corosyncctl
 /usr/share/fish/vendor_completions.d/corosyncctl.fish

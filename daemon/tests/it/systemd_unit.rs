@@ -30,12 +30,6 @@ fn systemd_finds_nothing_wrong_with_the_units() {
         unit.replace(installed, &format!("ExecStart={here} ")),
     )
     .expect("written");
-    let mount = directory.path().join("run-corosync-ipc.mount");
-    fs::write(
-        &mount,
-        include_str!("../../../packaging/run-corosync-ipc.mount"),
-    )
-    .expect("written");
     let (path, restart) = (
         file.with_file_name("corosync-restart.path"),
         file.with_file_name("corosync-restart.service"),
@@ -55,7 +49,7 @@ fn systemd_finds_nothing_wrong_with_the_units() {
     fs::write(&guard, unit.replace(AGENT, here)).expect("written");
     let verified = Command::new("systemd-analyze")
         .args(["verify", "--man=no"])
-        .args([&file, &mount, &path, &restart, &delay, &guard])
+        .args([&file, &path, &restart, &delay, &guard])
         .output()
         .expect("systemd-analyze runs");
     let said = String::from_utf8_lossy(&verified.stderr);
@@ -63,19 +57,9 @@ fn systemd_finds_nothing_wrong_with_the_units() {
 }
 
 #[test]
-fn the_units_have_the_lines_that_security_depends_on() {
+fn the_unit_grants_no_capability() {
     let service = include_str!("../../../packaging/corosync.service");
-    let mount = include_str!("../../../packaging/run-corosync-ipc.mount");
-    for (unit, line) in [
-        (
-            service,
-            "Wants=network-online.target run-corosync-ipc.mount",
-        ),
-        (service, "CapabilityBoundingSet="),
-        (mount, "Options=mode=0711,nosuid,nodev,noexec"),
-    ] {
-        assert!(unit.lines().any(|found| found == line), "{line}");
-    }
+    assert!(service.lines().any(|line| line == "CapabilityBoundingSet="));
 }
 
 #[test]

@@ -30,7 +30,6 @@ use rustix::{
     event::epoll::{self, CreateFlags, EventData, EventFlags},
     time::Timespec,
 };
-use tracing::info;
 
 use super::{
     AccessRules, ServerSettings,
@@ -125,12 +124,6 @@ impl Acceptor {
     pub(super) fn start(settings: ServerSettings) -> Result<AcceptorHandle, BindError> {
         let shared = Arc::new(SharedMemory::open().map_err(BindError::SharedMemory)?);
         Arc::clone(&shared).prepare(settings.services.clone())?;
-        if shared.is_public() {
-            info!(
-                "IPC shared memory is in /dev/shm: if another user fills it, no client can \
-                 connect; see run-corosync-ipc.mount"
-            );
-        }
         let epoll = Arc::new(epoll::create(CreateFlags::CLOEXEC).map_err(io::Error::from)?);
         let instance = settings.instance.as_deref();
         let listeners = Listeners::bind(Arc::clone(&epoll), instance, &settings.services)?;

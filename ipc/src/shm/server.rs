@@ -13,7 +13,7 @@ pub(crate) use datagram::{Datagram, receive_from_user};
 pub use descriptors::leave_descriptors;
 pub(crate) use descriptors::{close_without_waiting, refuse_descriptors};
 use directory::RINGS;
-pub(crate) use directory::{Directory, SharedMemory, control_file};
+pub(crate) use directory::{Directory, SHM_DIRECTORY, SharedMemory, control_file};
 
 pub(crate) use super::ring_layout::data_file_bytes;
 use super::{

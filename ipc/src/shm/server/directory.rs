@@ -6,8 +6,11 @@
 //! client has mapped the files, their names are removed.
 //!
 //! ```text
-//! base directory / user id / qb-... / files
+//! /dev/shm / base directory / user id / qb-... / files
 //! ```
+//!
+//! Clients open these files by name, so they must be in `/dev/shm`, as with libqb: hardened units
+//! and containers leave that writable, and hide `/run` or make it read-only.
 //!
 //! A user who can look up names in a directory can hold its lock, with a `rename` to a directory
 //! whose lock is already held. So each user has a directory that no other user can enter, and once
@@ -29,7 +32,7 @@ use std::{
 };
 
 use rustix::{
-    fs::{self, Access, AtFlags, FlockOperation, Gid, Mode, OFlags, Uid},
+    fs::{self, AtFlags, FlockOperation, Gid, Mode, OFlags, Uid},
     io::Errno,
     process::{Pid, geteuid, test_kill_process},
 };
@@ -47,42 +50,24 @@ pub(crate) struct Location {
 /// Finds the [`Location`] of each user. Holds no descriptor, so that all threads can use it.
 #[derive(Debug)]
 pub(crate) struct SharedMemory {
-    /// Whether [`PRIVATE`] was usable at the start. If it is missing, looking for it needs a lock
-    /// that all users can hold.
-    has_private: bool,
-    /// The base directory in [`PUBLIC`].
-    public: Mutex<String>,
+    /// The path of the base directory.
+    base: Mutex<String>,
 }
 
 impl SharedMemory {
-    /// Uses [`PRIVATE`] if it is a dedicated tmpfs that other users can neither list nor fill, and
-    /// otherwise a base directory in [`PUBLIC`].
+    /// # Errors
+    /// [`SHM_DIRECTORY`] cannot be opened.
     pub(crate) fn open() -> io::Result<Self> {
-        let has_private = private().is_some();
-        if !has_private {
-            directory_at(fs::CWD, PUBLIC)?;
-        }
+        directory_at(fs::CWD, SHM_DIRECTORY)?;
         Ok(Self {
-            has_private,
-            public: Mutex::new(usual_location()),
+            base: Mutex::new(usual_location()),
         })
-    }
-
-    /// Whether other users can fill the base directory.
-    pub(crate) fn is_public(&self) -> bool {
-        !self.has_private
     }
 
     /// Returns the directory of this user, and creates it if necessary. It is looked up for each
     /// connection, because an administrator may have emptied or replaced the file system.
     pub(crate) fn location_of(&self, uid: u32) -> io::Result<Location> {
-        let base = match self.has_private.then(private).flatten() {
-            Some(directory) => Location {
-                directory,
-                path: PRIVATE.to_owned(),
-            },
-            None => self.public_base()?,
-        };
+        let base = self.base()?;
         let directory = claim(base.directory.as_fd(), &uid.to_string())?;
         if uid != geteuid().as_raw() {
             match access_list::admit(directory.as_fd(), uid, access_list::SEARCH) {
@@ -96,8 +81,8 @@ impl SharedMemory {
         })
     }
 
-    fn public_base(&self) -> io::Result<Location> {
-        let known = || self.public.lock().unwrap_or_else(PoisonError::into_inner);
+    fn base(&self) -> io::Result<Location> {
+        let known = || self.base.lock().unwrap_or_else(PoisonError::into_inner);
         let path = known().clone();
         if let Ok(directory) = claim_base(&path) {
             return Ok(Location { directory, path });
@@ -120,10 +105,7 @@ impl SharedMemory {
             leave_descriptors(&[]);
             // If this fails, the first client reports it.
             let _ = self.location_of(geteuid().as_raw());
-            for base in [PRIVATE, usual_location().as_str()] {
-                let Ok(base) = directory_at(fs::CWD, base) else {
-                    continue;
-                };
+            if let Ok(base) = directory_at(fs::CWD, &usual_location()) {
                 for user in names_in(&base)
                     .iter()
                     .filter_map(|user| directory_at(base.as_fd(), user).ok())
@@ -131,7 +113,7 @@ impl SharedMemory {
                     remove_leftovers_in(&user, &services);
                 }
             }
-            if let Ok(public) = directory_at(fs::CWD, PUBLIC) {
+            if let Ok(public) = directory_at(fs::CWD, SHM_DIRECTORY) {
                 remove_leftovers_in(&public, &services);
             }
         };
@@ -142,16 +124,10 @@ impl SharedMemory {
     }
 }
 
-fn private() -> Option<OwnedFd> {
-    directory_at(fs::CWD, PRIVATE)
-        .ok()
-        .filter(|base| is_private(base).unwrap_or(false))
-}
-
-/// The directory in [`PUBLIC`] that all servers of this user share. It is kept when they exit, so
-/// that the next server finds it even if another user holds the lock of [`PUBLIC`].
+/// The base directory that all servers of this user share. It is kept when they exit, so that the
+/// next server finds it even if another user holds the lock of [`SHM_DIRECTORY`].
 fn usual_location() -> String {
-    format!("{PUBLIC}/corosync-{}", geteuid().as_raw())
+    format!("{SHM_DIRECTORY}/corosync-{}", geteuid().as_raw())
 }
 
 /// As [`claim`], for a directory in which all users can look up names.
@@ -193,18 +169,6 @@ fn is_closed(directory: &fs::Stat) -> bool {
 fn directory_at(parent: BorrowedFd<'_>, path: &str) -> Result<OwnedFd, Errno> {
     let flags = OFlags::DIRECTORY | OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
     fs::openat(parent, path, flags, Mode::empty())
-}
-
-/// Whether this is the root of a tmpfs, and only this process's user can list it and write to it. A
-/// plain directory in `/run` does not count, because clients could fill `/run`.
-fn is_private(location: &OwnedFd) -> Result<bool, Errno> {
-    let own = fs::fstat(location)?;
-    let parent = fs::statat(location, "..", AtFlags::empty())?;
-    // Fails for a file system that is read-only here.
-    fs::accessat(location, ".", Access::WRITE_OK, AtFlags::empty())?;
-    Ok(is_closed(&own)
-        && own.st_dev != parent.st_dev
-        && fs::fstatfs(location)?.f_type == TMPFS_MAGIC)
 }
 
 /// The names in a directory, without `.` and `..`. An error ends the list.
@@ -410,14 +374,10 @@ fn random_name() -> io::Result<String> {
 
 /// The names of the rings, as they appear in file names.
 pub(super) const RINGS: [&str; 3] = ["request", "response", "event"];
-/// A dedicated tmpfs. The unit `run-corosync-ipc.mount` provides it.
-const PRIVATE: &str = "/run/corosync/ipc";
 /// Where libqb creates its files. All users can write to it.
-const PUBLIC: &str = "/dev/shm";
+pub(crate) const SHM_DIRECTORY: &str = "/dev/shm";
 /// Other users can look up names in such a directory, but cannot list it.
 const SEARCHABLE: Mode = Mode::RWXU.union(Mode::XGRP).union(Mode::XOTH);
-/// From Linux's `magic.h`.
-const TMPFS_MAGIC: fs::FsWord = 0x0102_1994;
 const LETTERS: &[u8; 62] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789";
 
 #[cfg(test)]

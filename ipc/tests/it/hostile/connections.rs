@@ -239,28 +239,6 @@ fn a_flood_of_connects_keeps_nobody_out() {
 }
 
 #[test]
-#[ignore = "needs root and mount namespaces"]
-fn files_are_in_a_memory_file_system_of_their_own_where_there_is_one() {
-    const TEST: &str = "files_are_in_a_memory_file_system_of_their_own_where_there_is_one";
-    // As run-corosync-ipc.mount does, and in mounts that only this test has.
-    const MOUNT: &str = "mount -t tmpfs tmpfs /run && mkdir -p /run/corosync/ipc && \
-                         mount -t tmpfs -o mode=0711 corosync /run/corosync/ipc && exec \"$0\" \"$@\"";
-    let mut command = Command::new("unshare");
-    command.args(["--mount", "sh", "-c", MOUNT]);
-    command.arg(std::env::current_exe().expect("a path"));
-    run_alone(command, TEST, || {
-        let (_daemon, instance, good) = world("private", Limits::default());
-        let raw = Raw::greet(Raw::dial(&instance), &Raw::hello(1_048_576));
-        assert!(
-            raw.directory().starts_with("/run/corosync/ipc"),
-            "{}",
-            raw.directory().display()
-        );
-        works(&good);
-    });
-}
-
-#[test]
 fn a_second_daemon_of_the_same_name_does_not_start() {
     let instance = instance("twice");
     let _first = Server::bind(settings(&instance, Transport::SharedMemory)).expect("free");
@@ -275,20 +253,11 @@ fn a_second_daemon_of_the_same_name_does_not_start() {
 
 /// Runs a test in its own process, so that no other test opens descriptors.
 fn alone(test: &str, body: impl FnOnce()) {
-    run_alone(
-        Command::new(std::env::current_exe().expect("a path")),
-        test,
-        body,
-    );
-}
-
-/// The same with this command, which runs the program of the tests.
-fn run_alone(mut command: Command, test: &str, body: impl FnOnce()) {
     const INSIDE: &str = "IPC_TEST_ALONE";
     if std::env::var_os(INSIDE).is_some() {
         return body();
     }
-    let output = command
+    let output = Command::new(std::env::current_exe().expect("a path"))
         .args([
             "--exact",
             &format!("hostile::connections::{test}"),

@@ -575,7 +575,7 @@ fn the_arbiter_runs_without_privileges_keeps_its_clusters_and_is_purged() {
 fn an_rpm_package_has_the_binaries_units_and_manual_pages_of_the_debian_one() {
     let names = |list: &str, package: &Path| {
         let script = format!(
-            r"{list} | grep -E '/usr/(s?bin|libexec/corosync-rs)/[a-z]|\.(service|mount|5|8)(\.gz)?$' | sed 's/.*\///; s/\.gz$//' | sort"
+            r"{list} | grep -E '/usr/(s?bin|libexec/corosync-rs)/[a-z]|\.(service|5|8)(\.gz)?$' | sed 's/.*\///; s/\.gz$//' | sort"
         );
         let output = Command::new("sh")
             .args(["-c", &script, "sh"])

@@ -157,7 +157,7 @@ const USAGE: &str = r"
     ls task | wc -l";
 
 /// A client that has connected needs no file, and neither does one of an earlier daemon.
-const HAS_NO_FILES: &str = r#"files=$(find root/run/corosync/ipc -mindepth 2) && [ -z "$files" ]"#;
+const HAS_NO_FILES: &str = r#"files=$(find root/dev/shm/corosync-0 -mindepth 2) && [ -z "$files" ]"#;
 
 /// A panic in a helper thread does not end the daemon. A query needs memory in proportion to the
 /// history, which would look like a leak.
