@@ -1,9 +1,9 @@
 //! Writes the configuration file of a new node, or of one that changes its format. A running daemon
 //! changes it by `services::store`.
 
-use std::{fs, io, os::unix::fs::MetadataExt as _, path::Path};
+use std::{fs, io, path::Path};
 
-use durable::{allow_missing, with_ending};
+use durable::{FileAccess, allow_missing, with_ending};
 
 use crate::{
     neighbour::{CONF, NATIVE, is_placeholder},
@@ -14,15 +14,20 @@ use crate::{
 pub const MODE: u32 = 0o644;
 
 /// Writes the file of a new node. Files of both syntaxes in its directory become backups. A symlink
-/// is renamed, not followed.
+/// is renamed, not followed. The new file has the readers of the one that the node has used.
 ///
 /// # Errors
 /// If a file cannot be renamed or written.
 pub fn create(path: &Path, text: &str) -> io::Result<()> {
-    for other in [NATIVE, CONF].map(|name| path.with_file_name(name)) {
-        put_aside(&other)?;
+    let others = [NATIVE, CONF].map(|name| path.with_file_name(name));
+    let former = others.iter().find_map(|other| FileAccess::of(other).ok());
+    for other in &others {
+        put_aside(other)?;
     }
-    durable::replace(path, text.as_bytes(), MODE)
+    match former {
+        Some(access) => durable::replace_like(path, text.as_bytes(), &access),
+        None => durable::replace(path, text.as_bytes(), MODE),
+    }
 }
 
 /// Replaces the `corosync.toml` of a directory by a `corosync.conf` with this text. Both former
@@ -33,9 +38,9 @@ pub fn create(path: &Path, text: &str) -> io::Result<()> {
 pub fn switch_to_conf(directory: &Path, text: &str) -> io::Result<()> {
     let [old, new] = [NATIVE, CONF].map(|name| directory.join(name));
     // The file may contain the cluster key.
-    let mode = old.metadata()?.mode() & 0o777;
+    let access = FileAccess::of(&old)?;
     put_aside(&new)?;
-    durable::replace(&new, text.as_bytes(), mode)?;
+    durable::replace_like(&new, text.as_bytes(), &access)?;
     fs::rename(&old, with_ending(&old, ".old"))?;
     durable::sync_directory(&old)
 }
@@ -73,6 +78,26 @@ mod tests {
         create(&directory.path().join(NATIVE), "[totem]\n").unwrap();
         assert_eq!(fs::read_to_string(backup).unwrap(), "totem {\n}\n");
         assert!(!file.exists());
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_file_in_the_other_format_keeps_the_group_and_the_mode() {
+        use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
+        let directory = tempfile::tempdir().unwrap();
+        let [toml, conf] = [NATIVE, CONF].map(|it| directory.path().join(it));
+        let access = |path: &Path| {
+            path.metadata()
+                .map(|it| (it.gid(), it.mode() & 0o777))
+                .unwrap()
+        };
+        fs::write(&conf, "totem {\n}\n").unwrap();
+        chown(&conf, None, Some(4711)).unwrap();
+        fs::set_permissions(&conf, fs::Permissions::from_mode(0o640)).unwrap();
+        create(&toml, "[totem]\n").unwrap();
+        assert_eq!(access(&toml), (4711, 0o640));
+        switch_to_conf(directory.path(), "totem {\n}\n").unwrap();
+        assert_eq!(access(&conf), (4711, 0o640));
     }
 
     #[test]

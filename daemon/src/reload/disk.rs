@@ -15,7 +15,7 @@ use std::{
 };
 
 use config::{Config, keyfile};
-use durable::{allow_missing, with_ending};
+use durable::{FileAccess, Readers, allow_missing, with_ending};
 use services::store::{
     DiskStep, FileKind, FileName, FileStamp, SideFiles, Suffix, WriteError, WriteJob,
 };
@@ -54,16 +54,15 @@ pub(super) fn stamp(path: &Path) -> FileStamp {
 fn take(config: &Config, step: &DiskStep) -> io::Result<()> {
     let path = |name: &FileName| with_ending(&path_of(config, name.kind), ending(name.suffix));
     match step {
-        DiskStep::Write(name, content) => {
-            durable::create(&path(name), content, mode(config, name.kind))
-        }
-        DiskStep::WriteKey(name, key) => durable::create(&path(name), &key.0, keyfile::MODE),
+        DiskStep::Write(name, content) => create(config, name.kind, &path(name), content),
+        DiskStep::WriteKey(name, key) => create(config, name.kind, &path(name), &key.0),
         DiskStep::Sync(name) => File::open(path(name))?.sync_all(),
         DiskStep::Backup(kind) => {
             let file = path_of(config, *kind);
             let old = path(&kind.with(Suffix::Old));
             // Some file systems have no hard links.
-            allow_missing(fs::hard_link(&file, &old)).or_else(|_| fs::copy(&file, &old).map(drop))
+            allow_missing(fs::hard_link(&file, &old))
+                .or_else(|_| create(config, *kind, &old, &fs::read(&file)?))
         }
         DiskStep::Rename(from, to) => fs::rename(path(from), path(to)),
         DiskStep::Remove(name) => allow_missing(fs::remove_file(path(name))),
@@ -99,11 +98,38 @@ fn ending(suffix: Suffix) -> &'static str {
     }
 }
 
-/// The permissions of a new file. A configuration keeps those that the administrator has chosen.
-fn mode(config: &Config, kind: FileKind) -> u32 {
-    match (kind, config.file.metadata()) {
-        (FileKind::Key, _) => keyfile::MODE,
-        (FileKind::Config, Ok(present)) => present.mode() & 0o777,
-        _ => config::replace::MODE,
+/// Writes a new file that belongs to one of this kind.
+fn create(config: &Config, kind: FileKind, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let Some(access) = access(config, kind)? else {
+        let mode = match kind {
+            FileKind::Key => keyfile::MODE,
+            FileKind::Config | FileKind::Agreements => config::replace::MODE,
+        };
+        return durable::create(path, bytes, mode);
+    };
+    if durable::create_like(path, bytes, &access)? == Readers::Fewer {
+        tracing::warn!(
+            file = %path_of(config, kind).display(),
+            "cannot keep the file's owner or group, and its file system has no ACLs: some users \
+             can no longer read it; restore them with chown and chmod"
+        );
     }
+    Ok(())
+}
+
+/// The readers that the administrator has chosen for a file. `None`: it gets the default mode.
+fn access(config: &Config, kind: FileKind) -> io::Result<Option<FileAccess>> {
+    let path = path_of(config, kind);
+    let present = FileAccess::if_present(&path)?;
+    Ok(match kind {
+        FileKind::Config => present,
+        FileKind::Agreements if present.is_some() => present,
+        FileKind::Agreements => FileAccess::if_present(&config.file)?,
+        // The key replaces a symlink, whose target may have been protected by its directory.
+        FileKind::Key if path.is_symlink() => None,
+        // A key that all users can read is an accident, which the next key must not repeat.
+        FileKind::Key => present
+            .filter(|it| !it.is_public())
+            .map(FileAccess::read_only),
+    })
 }

@@ -1,5 +1,7 @@
 //! File operations that must survive a power loss.
 
+mod access;
+
 use std::{
     ffi::OsString,
     fs::{self, File, OpenOptions},
@@ -7,6 +9,8 @@ use std::{
     os::unix::fs::{OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
 };
+
+pub use access::{FileAccess, Readers};
 
 /// Replaces a file atomically and durably, with these permissions. A symlink is replaced, not
 /// followed.
@@ -17,6 +21,14 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     replace_with(path, bytes, |file| {
         file.set_permissions(fs::Permissions::from_mode(mode))
     })
+}
+
+/// Like [`replace`], with the owner and permissions of another file.
+///
+/// # Errors
+/// As for [`replace`].
+pub fn replace_like(path: &Path, bytes: &[u8], access: &FileAccess) -> io::Result<()> {
+    replace_with(path, bytes, |file| access.apply(file).map(drop))
 }
 
 /// Like [`replace`], but `set_access` chooses the owner and permissions before the file gets its
@@ -59,6 +71,16 @@ pub fn create(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     file.write_all(bytes)?;
     // Override the daemon's umask.
     file.set_permissions(fs::Permissions::from_mode(mode))
+}
+
+/// Like [`create`], with the owner and permissions of another file.
+///
+/// # Errors
+/// As for [`create`].
+pub fn create_like(path: &Path, bytes: &[u8], access: &FileAccess) -> io::Result<Readers> {
+    let mut file = create_private(path)?;
+    file.write_all(bytes)?;
+    access.apply(&file)
 }
 
 /// Syncs the directory that contains `path`.

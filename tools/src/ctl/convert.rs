@@ -1,7 +1,7 @@
 //! `corosyncctl convert`: writes the new file and lists all differences.
 
 use std::{
-    fs::{self, OpenOptions},
+    fs::{self, File},
     io::{self, Write},
     os::unix::fs::{MetadataExt as _, OpenOptionsExt as _},
     path::{self, Path, PathBuf},
@@ -12,7 +12,7 @@ use config::{
     CONF, Diagnostics, NATIVE,
     convert::{Change, Conversion, Fate, convert, is_toml, pointer, to_conf},
 };
-use durable::with_ending;
+use durable::{FileAccess, with_ending};
 use serde_json::{Value, json};
 
 use super::{Exit, config::refused, print, print_json};
@@ -71,10 +71,8 @@ pub(crate) fn run(options: &Convert, as_json: bool) -> Result<Exit, Failure> {
         return Ok(Exit::Done);
     };
     check_output(output, &conversion.text, from_toml, options.pointer)?;
-    // The file may contain the cluster key.
-    let mode = file.metadata().map_or(0o600, |it| it.mode() & 0o666);
     let name = output.to_string_lossy();
-    write_new(output, &conversion.text, mode)
+    write_new(output, &conversion.text, &file)
         .map_err(|error| Failure::new(format_args!("cannot write {name}: {error}")))?;
     // A path has no NUL, which is all that cannot be quoted.
     let word = shlex::try_quote(&name).unwrap_or_default();
@@ -190,7 +188,7 @@ fn switch(directory: &Path, as_json: bool) -> Result<Exit, Failure> {
 }
 
 fn read(file: &Path) -> Result<String, Failure> {
-    fs::File::open(file)
+    File::open(file)
         .and_then(|opened| config::text_from(opened, file))
         .map_err(|error| Failure::new(format_args!("cannot read {}: {error}", file.display())))
 }
@@ -215,16 +213,18 @@ fn tell_changes(conversion: &Conversion, as_json: bool) -> io::Result<()> {
 }
 
 /// Writes a new, complete file, or none. Never overwrites an existing file, which an administrator
-/// may have edited.
-fn write_new(path: &Path, text: &str, mode: u32) -> io::Result<()> {
-    let mut file = OpenOptions::new()
+/// may have edited. It gets the readers of `source`, because it may contain the cluster key.
+fn write_new(path: &Path, text: &str, source: &Path) -> io::Result<()> {
+    let access = FileAccess::of(source)?;
+    let mut file = File::options()
         .write(true)
         .create_new(true)
-        .mode(mode)
+        .mode(0o600)
         .open(path)?;
     let written = file
         .write_all(text.as_bytes())
-        .and_then(|()| file.sync_all());
+        .and_then(|()| access.apply(&file))
+        .and_then(|_| file.sync_all());
     written.inspect_err(|_| {
         // Remove the incomplete file; this process has just created it.
         let _ = fs::remove_file(path);
@@ -237,13 +237,14 @@ fn leave_pointer(old: &Path, new: &Path) -> io::Result<PathBuf> {
     // The daemon uses files ending in `.new` for other purposes.
     let kept = with_ending(old, ".old");
     let text = pointer(&path::absolute(new)?, &path::absolute(&kept)?);
+    let access = FileAccess::of(old)?;
     fs::hard_link(old, &kept).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => {
             io::Error::other(format!("{} already exists", kept.display()))
         }
         _ => error,
     })?;
-    durable::replace(old, text.as_bytes(), config::replace::MODE).inspect_err(|_| {
+    durable::replace_like(old, text.as_bytes(), &access).inspect_err(|_| {
         // A second try needs the name. If only the last sync has failed, it is the text's only one.
         if kept.symlink_metadata().is_ok_and(|it| it.nlink() > 1) {
             let _ = fs::remove_file(&kept);

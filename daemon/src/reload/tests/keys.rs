@@ -86,6 +86,18 @@ fn a_drawn_key_reaches_the_nodes_with_the_same_key_only() {
 }
 
 #[test]
+fn a_new_key_stays_readable_for_its_group_but_not_for_all_users() {
+    for (before, after) in [(0o640, 0o440), (0o644, 0o400)] {
+        let mut node = Node::with_key(7);
+        node.set_mode("authkey", before);
+        node.offer(&node.draw()).expect("a good key");
+        node.apply();
+        node.installed().expect("it is written");
+        assert_eq!(node.mode("authkey"), after);
+    }
+}
+
+#[test]
 fn a_new_key_replaces_the_key_file_at_once_or_not_at_all() {
     let mut node = Node::with_key(7);
     // The first change does not get further than this.

@@ -1,0 +1,220 @@
+//! Who may use a file, so that the file which replaces it can have the same readers.
+//!
+//! The mode alone is not enough: `root:haclient 0640` and `root:daemon 0640` have different
+//! readers. A process without `CAP_CHOWN` cannot keep every owner and group, but it can name them
+//! in the access control list (ACL) of its own file; see acl(5).
+
+use std::{
+    collections::BTreeMap,
+    fs::{File, Permissions},
+    io,
+    os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown},
+    path::Path,
+};
+
+use rustix::{
+    fs::{XattrFlags, fremovexattr, fsetxattr, getxattr},
+    io::Errno,
+};
+
+/// A file's owner, group, mode and ACL.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct FileAccess {
+    uid: u32,
+    gid: u32,
+    /// The three permission bits of the owner.
+    owner: u16,
+    group: u16,
+    others: u16,
+    /// The named entries of the ACL, with its mask applied.
+    users: BTreeMap<u32, u16>,
+    groups: BTreeMap<u32, u16>,
+}
+
+/// Who can read a file after [`FileAccess::apply`]. Never anyone new.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Readers {
+    /// The same users as before.
+    Same,
+    /// Some have lost access, because the file system has refused the ACL.
+    Fewer,
+}
+
+impl FileAccess {
+    /// Reads that of a file. A symlink is followed.
+    ///
+    /// # Errors
+    /// If the file does not exist, or its ACL cannot be read.
+    pub fn of(path: &Path) -> io::Result<Self> {
+        let file = path.metadata()?;
+        let bits = |shift: u32| (file.mode() >> shift) as u16 & 0o7;
+        let mut access = Self {
+            uid: file.uid(),
+            gid: file.gid(),
+            owner: bits(6),
+            group: bits(3),
+            others: bits(0),
+            users: BTreeMap::new(),
+            groups: BTreeMap::new(),
+        };
+        let mut list = vec![0; ATTRIBUTE_BYTES_MAX];
+        match getxattr(path, ATTRIBUTE, &mut list[..]) {
+            Ok(bytes) => access.add_list(&list[..bytes]),
+            Err(Errno::NODATA | Errno::NOTSUP) => {}
+            Err(error) => return Err(error.into()),
+        }
+        Ok(access)
+    }
+
+    /// Like [`of`](Self::of), but `None` if there is no such file.
+    ///
+    /// # Errors
+    /// All others.
+    pub fn if_present(path: &Path) -> io::Result<Option<Self>> {
+        match Self::of(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            result => result.map(Some),
+        }
+    }
+
+    /// Whether users who are named nowhere have any permission.
+    pub fn is_public(&self) -> bool {
+        self.others != 0
+    }
+
+    /// The same, without the permissions to write and execute.
+    #[must_use]
+    pub fn read_only(mut self) -> Self {
+        let named = self.users.values_mut().chain(self.groups.values_mut());
+        for bits in named.chain([&mut self.owner, &mut self.group, &mut self.others]) {
+            *bits &= READ;
+        }
+        self
+    }
+
+    /// Gives it to a new file, which only its creator may have been able to open so far.
+    ///
+    /// # Errors
+    /// If not even the mode can be set.
+    pub fn apply(&self, file: &File) -> io::Result<Readers> {
+        // Either may be refused. The ACL makes up for that.
+        let _ = fchown(file, None, Some(self.gid));
+        let _ = fchown(file, Some(self.uid), None);
+        let now = file.metadata()?;
+        let access = self.clone().with_owner(now.uid()).with_group(now.gid());
+        if access.is_extended() {
+            let list = access.encode();
+            if fsetxattr(file, ATTRIBUTE, &list, XattrFlags::empty()).is_ok() {
+                return Ok(Readers::Same);
+            }
+        }
+        // The directory's default ACL can name users whom the former file did not admit.
+        match fremovexattr(file, ATTRIBUTE) {
+            Ok(()) | Err(Errno::NODATA | Errno::NOTSUP) => {}
+            Err(error) => return Err(error.into()),
+        }
+        file.set_permissions(Permissions::from_mode(access.mode_without_list()))?;
+        Ok(if access.is_extended() {
+            Readers::Fewer
+        } else {
+            Readers::Same
+        })
+    }
+
+    fn with_owner(mut self, uid: u32) -> Self {
+        // Root reads every file.
+        if uid != self.uid && self.uid != 0 && self.owner & !self.everyone() & READ != 0 {
+            self.users.insert(self.uid, READ);
+        }
+        self.uid = uid;
+        self
+    }
+
+    /// Members of the new group get only what they have whichever other groups they are in.
+    fn with_group(mut self, gid: u32) -> Self {
+        if gid != self.gid && (self.group != self.others || self.is_extended()) {
+            *self.groups.entry(self.gid).or_default() |= self.group;
+            self.group = self.everyone();
+        }
+        self.gid = gid;
+        self
+    }
+
+    /// The permissions that every user has.
+    fn everyone(&self) -> u16 {
+        let all = self.named().chain([self.group]);
+        all.fold(self.others, |common, bits| common & bits)
+    }
+
+    fn named(&self) -> impl Iterator<Item = u16> {
+        self.users.values().chain(self.groups.values()).copied()
+    }
+
+    fn is_extended(&self) -> bool {
+        self.named().next().is_some()
+    }
+
+    /// A named entry can also deny. Without it, its users count as the group or as others.
+    fn mode_without_list(&self) -> u32 {
+        let limit = self.named().fold(0o7, |common, bits| common & bits);
+        u32::from((self.owner << 6) | ((self.group & limit) << 3) | (self.others & limit))
+    }
+
+    /// Adds an ACL in the form of `linux/posix_acl_xattr.h`: a version, and entries of a tag,
+    /// permissions and an id.
+    fn add_list(&mut self, list: &[u8]) {
+        // With an ACL, the group's bits of the mode are its mask.
+        let mask = self.group;
+        let (entries, _) = list.get(size_of_val(&VERSION)..).unwrap_or(&[]).as_chunks();
+        for &[tag_low, tag_high, bits, _, a, b, c, d] in entries {
+            let (id, bits) = (u32::from_le_bytes([a, b, c, d]), u16::from(bits) & mask);
+            match u16::from_le_bytes([tag_low, tag_high]) {
+                NAMED_USER => self.users.extend([(id, bits)]),
+                NAMED_GROUP => self.groups.extend([(id, bits)]),
+                GROUP => self.group = bits,
+                _ => {}
+            }
+        }
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let mut list = VERSION.to_le_bytes().to_vec();
+        let mut add = |tag: u16, bits: u16, id: u32| {
+            list.extend(tag.to_le_bytes());
+            list.extend(bits.to_le_bytes());
+            list.extend(id.to_le_bytes());
+        };
+        add(OWNER, self.owner, NO_ID);
+        for (&uid, &bits) in &self.users {
+            add(NAMED_USER, bits, uid);
+        }
+        add(GROUP, self.group, NO_ID);
+        for (&gid, &bits) in &self.groups {
+            add(NAMED_GROUP, bits, gid);
+        }
+        // Linux ignores an ACL whose mask is empty, and with it the entries that deny.
+        let mask = self
+            .named()
+            .fold(self.group | self.others, |all, bits| all | bits);
+        add(MASK, mask, NO_ID);
+        add(OTHERS, self.others, NO_ID);
+        list
+    }
+}
+
+const READ: u16 = 0o4;
+const ATTRIBUTE: &str = "system.posix_acl_access";
+/// `XATTR_SIZE_MAX` of Linux.
+const ATTRIBUTE_BYTES_MAX: usize = 1 << 16;
+const VERSION: u32 = 2;
+const NO_ID: u32 = u32::MAX;
+// The tags of the entries.
+const OWNER: u16 = 0x01;
+const NAMED_USER: u16 = 0x02;
+const GROUP: u16 = 0x04;
+const NAMED_GROUP: u16 = 0x08;
+const MASK: u16 = 0x10;
+const OTHERS: u16 = 0x20;
+
+#[cfg(test)]
+mod tests;
