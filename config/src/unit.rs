@@ -23,7 +23,7 @@ const CONFIG_DIRECTORY: &str = "/etc/corosync";
 const HOME_DIRECTORIES: [&str; 2] = ["/home", "/root"];
 /// `TemporaryFileSystem=` and `PrivateTmp=`.
 const EMPTY_DIRECTORIES: [&str; 4] = ["/etc/pve", "/run", "/tmp", "/var"];
-/// `StateDirectory=` and `LogsDirectory=`.
+/// For the state and the logs.
 const OWN_DIRECTORIES: [&str; 2] = ["/var/lib/corosync", "/var/log/corosync"];
 
 impl UnitFile {

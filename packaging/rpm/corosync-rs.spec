@@ -55,8 +55,8 @@ Files for developing programs with libevs. evs_overview(3) has an example.
 cp -a %{tree}/. %{arbiter}/. %{libevs}/. %{buildroot}/
 
 %post
-# pcs names a log file there, and the unit does not let the daemon create the directory.
-mkdir -p -m 750 /var/log/cluster
+# Configurations name log files there, and the unit does not let the daemon create these directories.
+mkdir -p -m 750 /var/log/cluster /var/log/corosync
 # Not as files of the package: RPM refuses a directory that the distribution's corosync has with another mode.
 mkdir -p /etc/corosync/uidgid.d /var/lib/corosync
 # With the label of the distribution's daemon, this one runs in the domain cluster_t, which sbd and dlm_controld may talk to.

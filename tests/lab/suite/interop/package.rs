@@ -722,7 +722,8 @@ const MOUNT_POINTS_UNDER_SELINUX: &str = "/etc/corosync /etc/corosync/qdevice /e
     /etc/corosync/uidgid.d /etc/pacemaker /etc/ssh /etc/ssl/private /run /run/NetworkManager \
     /run/connman /run/corosync/ipc /run/netconfig /run/resolvconf /run/systemd/journal \
     /run/systemd/notify /run/systemd/resolve /var /var/lib/corosync-agent/status /var/lib/sss/mc \
-    /var/lib/sss/pipes /var/lib/sss/pipes/private /var/log/cluster /var/run/nscd /var/run/nslcd";
+    /var/lib/sss/pipes /var/lib/sss/pipes/private /var/log/cluster /var/log/corosync \
+    /var/run/nscd /var/run/nslcd";
 
 const RPM: &[&str] = &["rpm"];
 const REPACK: &[&str] = &["dpkg-repack"];
