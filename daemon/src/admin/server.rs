@@ -204,8 +204,8 @@ fn identify(stream: &UnixStream, access: &watch::Receiver<Access>) -> Option<Cal
 
 /// Refuses a client without reading its request.
 fn forbid(stream: UnixStream) -> Untrusted {
-    let text = "this user may not ask the daemon: it is not root, and has no uidgid section; \
-                 may = \"read\" allows queries, \"use\" also locks \
+    let text = "this user may not ask the daemon: it is not root, and no uidgid section names it \
+                or its primary group; may = \"read\" allows queries, \"use\" also locks \
                 and messages, and \"manage\" most commands";
     let Answer { status, body, .. } = Error::new(ErrorKind::Forbidden, text).into();
     let head = format!(
