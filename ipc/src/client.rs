@@ -81,9 +81,28 @@ pub enum ConnectionError {
     /// The shared memory holds invalid data.
     #[error("the shared memory is corrupt: {0}")]
     Ring(#[from] RingError),
+    /// The files that the daemon has created for this client cannot be opened or mapped.
+    #[error("cannot use the shared memory at {path}: {error}{}", advice(error))]
+    SharedMemory {
+        /// The path, as the daemon has named it.
+        path: String,
+        /// The cause.
+        error: io::Error,
+    },
     /// A system call failed.
     #[error(transparent)]
     System(#[from] io::Error),
+}
+
+fn advice(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::NotFound
+        | io::ErrorKind::PermissionDenied
+        | io::ErrorKind::ReadOnlyFilesystem => {
+            "; a client's unit or container needs write access to the daemon's /dev/shm"
+        }
+        _ => "",
+    }
 }
 
 impl From<Errno> for ConnectionError {
@@ -116,7 +135,8 @@ impl Connection {
     /// # Errors
     /// [`ConnectionError::NotRunning`], also if the daemon does not offer this service.
     /// [`ConnectionError::Impostor`], if the daemon runs neither as root nor as this client's user.
-    /// [`ConnectionError::NotReady`], [`ConnectionError::Refused`], or a system call failed.
+    /// [`ConnectionError::NotReady`], [`ConnectionError::Refused`],
+    /// [`ConnectionError::SharedMemory`], or a system call failed.
     pub fn open(instance: Option<&str>, service: Service) -> Result<Self, ConnectionError> {
         let name = socket_name(instance, service);
         let stream = connect(&name, &abstract_address(&name)?, None)?;
@@ -135,6 +155,7 @@ impl Connection {
                 response,
                 event,
             } => {
+                let path = request.clone();
                 let ClientRings {
                     requests,
                     replies,
@@ -143,7 +164,8 @@ impl Connection {
                     request,
                     response,
                     event,
-                })?;
+                })
+                .map_err(|error| ConnectionError::SharedMemory { path, error })?;
                 Ok(Self {
                     requests: Requests::new(stream.clone(), requests::Channel::Ring(requests)),
                     replies: Replies::new(stream.clone(), replies::Channel::Ring(replies)),
@@ -156,6 +178,7 @@ impl Connection {
                 response,
                 ..
             } => {
+                let path = request.clone();
                 let ClientSockets {
                     requests,
                     replies,
@@ -163,7 +186,8 @@ impl Connection {
                 } = ClientSockets::attach(&SocketNames {
                     control: request,
                     base: response,
-                })?;
+                })
+                .map_err(|error| ConnectionError::SharedMemory { path, error })?;
                 Ok(Self {
                     requests: Requests::new(stream.clone(), requests::Channel::Socket(requests)),
                     replies: Replies::new(stream.clone(), replies::Channel::Socket(replies)),

@@ -11,7 +11,7 @@ pub(crate) fn code_of(error: &ConnectionError) -> CsError {
         ConnectionError::Impostor(_) => CsError::Security,
         ConnectionError::Refused(errno) => CsError::from_errno(*errno),
         ConnectionError::TooBig { .. } => CsError::TooBig,
-        ConnectionError::System(error) => {
+        ConnectionError::System(error) | ConnectionError::SharedMemory { error, .. } => {
             Errno::from_io_error(error).map_or(CsError::Library, CsError::from_errno)
         }
         ConnectionError::NotRunning(_)

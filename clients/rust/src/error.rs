@@ -38,7 +38,7 @@ pub enum Error {
     /// The daemon refused the connection.
     ///
     /// With [`PermissionDenied`](io::ErrorKind::PermissionDenied), run the program as root, or
-    /// allow its user or group in the daemon's configuration (`uidgid`). With any other kind, the
+    /// allow its user or primary group in the daemon's configuration (`uidgid`). With any other kind, the
     /// daemon lacks file descriptors or memory; see its log.
     #[error("the daemon refused the connection: {0}")]
     Refused(io::Error),
@@ -80,7 +80,8 @@ pub enum Error {
     /// Close this connection, and please report a bug.
     #[error("the daemon sent invalid data: {0}")]
     InvalidData(InvalidData),
-    /// A system call failed, usually because the process has no free file descriptors.
+    /// A system call failed, usually because the process has no free file descriptors, or cannot
+    /// write to the daemon's `/dev/shm`.
     #[error(transparent)]
     System(#[from] io::Error),
 }
@@ -151,13 +152,26 @@ pub(crate) fn other_instances() -> String {
     format!("; to use another instance, set COROSYNC_INSTANCE to one of {some:?}")
 }
 
+/// The daemon's refusal is only a number.
+fn explained(refusal: io::Error) -> io::Error {
+    match refusal.kind() {
+        kind @ io::ErrorKind::StorageFull => {
+            io::Error::new(kind, "/dev/shm has no space left for shared memory")
+        }
+        _ => refusal,
+    }
+}
+
 impl From<ConnectionError> for Error {
     fn from(error: ConnectionError) -> Self {
         match error {
             ConnectionError::NotRunning(name) => Self::NotRunning(name),
             ConnectionError::Impostor(impostor) => Self::Impostor(impostor),
             ConnectionError::NotReady => Self::NotReady,
-            ConnectionError::Refused(errno) => Self::Refused(errno.into()),
+            ConnectionError::Refused(errno) => Self::Refused(explained(errno.into())),
+            ConnectionError::SharedMemory {
+                error: ref cause, ..
+            } => Self::System(io::Error::new(cause.kind(), error.to_string())),
             ConnectionError::Disconnected => Self::Disconnected,
             ConnectionError::TooBig { bytes, max } => Self::TooBig { bytes, max },
             ConnectionError::System(error) => Self::System(error),

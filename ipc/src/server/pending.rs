@@ -58,6 +58,8 @@ pub(super) enum Stage {
     Attaching {
         /// The server's ends.
         channel: Box<ClientChannel>,
+        /// The path of the directory with the files.
+        directory: String,
         /// Polling interval; no event signals that the client is ready.
         pause: Duration,
         /// Until then, it also waits for the name of its process.
@@ -106,17 +108,17 @@ impl PendingConnection {
     pub(super) fn create_channel(
         &mut self,
         now: Instant,
-        memory: io::Result<ChannelMemory>,
+        memory: ChannelMemory,
     ) -> Result<(), Errno> {
-        let errno = |error| Errno::from_io_error(&error).unwrap_or(Errno::NOMEM);
-        let memory = memory.map_err(errno)?;
+        let directory = memory.directory().to_owned();
         let welcome = memory.hello_reply(self.peer.service);
         let channel = ClientChannel::create(memory, self.peer.service, self.peer.credentials)
-            .map_err(errno)?;
+            .map_err(|error| errno_of(&error))?;
         let is_answered = self.answer(&welcome);
         // Even if the client is gone: others may have sent something to its channel already.
         self.stage = Stage::Attaching {
             channel: Box::new(channel),
+            directory,
             pause: LOOK_FIRST,
             named_by: now + NAME_MAX,
         };
@@ -148,6 +150,7 @@ impl PendingConnection {
             channel,
             pause,
             named_by,
+            ..
         } = &mut self.stage
         else {
             return false;
@@ -187,6 +190,11 @@ impl Greeting {
             None => HelloProgress::Nonsense,
         }
     }
+}
+
+/// The number with which a client is refused after this error.
+pub(super) fn errno_of(error: &io::Error) -> Errno {
+    Errno::from_io_error(error).unwrap_or(Errno::NOMEM)
 }
 
 /// How long a client may take to map its files. A library does it at once, but its process may be

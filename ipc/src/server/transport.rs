@@ -97,6 +97,10 @@ impl ChannelMemory {
         Ok(Self { directory, files })
     }
 
+    pub(super) fn directory(&self) -> &str {
+        &self.directory
+    }
+
     pub(super) fn mapped(&self) -> Option<Mapped> {
         match &self.files {
             MappedFiles::Rings(rings) => Some(rings.mapped()),

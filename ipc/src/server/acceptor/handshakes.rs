@@ -16,7 +16,7 @@ use rustix::{
     io::Errno,
 };
 use throttle::Throttle;
-use tracing::{debug, warn};
+use tracing::{debug, info, warn};
 
 use super::resources::{OverQuota, Resources};
 use crate::{
@@ -26,13 +26,13 @@ use crate::{
         files::{FileOutcome, ForConnection},
         mailbox::Sender,
         peer::LocalPeer,
-        pending::{Admitted, Greeting, HelloProgress, PendingConnection, Stage},
+        pending::{Admitted, Greeting, HelloProgress, PendingConnection, Stage, errno_of},
         process_names::{NameLookup, ProcessNames},
         quota::QuotaOwner,
         stream::Descriptors,
     },
     setup::HelloReply,
-    shm::peer_credentials,
+    shm::{peer_credentials, server::SHM_DIRECTORY},
 };
 
 /// Takes each new connection through its [`Stage`]s.
@@ -47,6 +47,7 @@ pub(super) struct Handshakes {
     names: ProcessNames,
     admitted: Sender<Admitted>,
     refused_log: Throttle<Instant>,
+    left_log: Throttle<Instant>,
 }
 
 /// Who is admitted at present.
@@ -76,6 +77,7 @@ impl Handshakes {
             names: ProcessNames::start()?,
             admitted,
             refused_log: Throttle::default(),
+            left_log: Throttle::default(),
         })
     }
 
@@ -195,7 +197,15 @@ impl Handshakes {
             return;
         };
         match done.step {
-            FileOutcome::Created(memory, used) => {
+            FileOutcome::Created(Err(error), used) => {
+                resources.charge(&pending.peer, used);
+                let reason =
+                    format_args!("cannot create shared memory in {SHM_DIRECTORY}: {error}");
+                self.tell_refused(&pending.peer, reason);
+                pending.answer(&HelloReply::Refused(errno_of(&error)));
+                self.dismiss(pending, resources);
+            }
+            FileOutcome::Created(Ok(memory), used) => {
                 resources.charge(&pending.peer, used);
                 match pending.create_channel(now, memory) {
                     Ok(()) => self.keep(pending),
@@ -235,6 +245,7 @@ impl Handshakes {
         // A client that has mapped its files may have sent requests before it hung up. The loop
         // reads them.
         if pending.has_hung_up && !matches!(pending.stage, Stage::Unlinking(_)) {
+            self.tell_left(now, &pending);
             return self.dismiss(pending, resources);
         }
         if now < pending.until {
@@ -285,6 +296,25 @@ impl Handshakes {
         };
         let _ = epoll::delete(&self.epoll, &pending.peer.socket);
         resources.tear_down(pending.peer, channel);
+    }
+
+    /// The C libraries return only a code if they cannot open their files, so the log names the
+    /// path. It is no warning: a client that is killed, or that closes at once, looks the same.
+    fn tell_left(&mut self, now: Instant, pending: &PendingConnection) {
+        let Stage::Attaching { directory, .. } = &pending.stage else {
+            return;
+        };
+        let Credentials { uid, pid, .. } = pending.peer.credentials;
+        if let Some(suppressed) = self.left_log.admit(now, ()) {
+            info!(
+                uid,
+                pid,
+                path = directory,
+                suppressed,
+                "a client left before it used its shared memory; if it could not connect, give \
+                 its unit or container write access to this machine's {SHM_DIRECTORY}"
+            );
+        }
     }
 
     fn tell_refused(&mut self, peer: &LocalPeer, reason: impl Display) {
