@@ -10,6 +10,7 @@ mod debian;
 mod differential;
 pub(crate) mod dlm;
 pub(crate) mod guide;
+mod hardening;
 mod lock_recipes;
 mod notifyd;
 mod pacemaker;
@@ -34,6 +35,7 @@ pub(crate) fn tests() -> Vec<Test> {
         differential::tests(),
         dlm::tests(),
         guide::tests(),
+        hardening::tests(),
         lock_recipes::tests(),
         notifyd::tests(),
         pacemaker::tests(),

@@ -4,6 +4,7 @@
 //! `tests/run upgrade` builds those of the last release.
 
 mod load;
+mod package;
 mod pair;
 mod pmxcfs;
 mod rolling;
@@ -22,7 +23,14 @@ pub(super) fn tests() -> Vec<Test> {
     let ring = system_tests![
         [Need::Libquorum] each_node_of_a_loaded_ring_is_upgraded_and_no_message_is_lost,
     ];
-    [pair::tests(), pmxcfs::tests(), rolling::tests(), ring].concat()
+    [
+        package::tests(),
+        pair::tests(),
+        pmxcfs::tests(),
+        rolling::tests(),
+        ring,
+    ]
+    .concat()
 }
 
 fn each_node_of_a_loaded_ring_is_upgraded_and_no_message_is_lost() -> Outcome {
