@@ -227,7 +227,8 @@ fn start(
         log,
     };
     let driver = Driver::new(node, handles, manager, clock, startup, signals, wakeup);
-    // The helper threads run already, so they do not inherit this priority.
+    // The helper threads run already, so they do not inherit this priority. Those that admit
+    // root's clients follow it by themselves, once the loop accepts clients.
     scheduling::apply(&system);
     // Memory that only the startup has needed is back with the kernel by now.
     sys::keep_freed_memory();

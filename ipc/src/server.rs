@@ -17,6 +17,7 @@ mod names;
 mod pace;
 mod peer;
 mod pending;
+mod priority;
 mod process_names;
 mod quota;
 mod settings;

@@ -37,6 +37,7 @@ use super::{
     mailbox::{Receiver, Sender, mailbox},
     peer::LocalPeer,
     pending::Admitted,
+    priority::AdmissionPriority,
     stream::Descriptors,
     transport::ClientChannel,
 };
@@ -161,8 +162,10 @@ impl Acceptor {
     }
 
     fn run(&mut self) {
+        let mut priority = AdmissionPriority::new(Instant::now());
         while !self.is_ending {
-            self.wait_for_sockets();
+            priority.update(Instant::now());
+            self.wait_for_sockets(priority.poll_timeout());
             self.take_commands();
             while let Some(done) = self.resources.poll_files() {
                 self.handshakes
@@ -183,10 +186,14 @@ impl Acceptor {
         }
     }
 
-    /// Sleeps until there is work, and handles the events on sockets.
-    fn wait_for_sockets(&mut self) {
-        let deadlines = self.handshakes.poll_timeout().into_iter();
-        let due = deadlines.chain(self.listeners.poll_timeout()).min();
+    /// Sleeps until there is work, or at most until `latest`, and handles the events on sockets.
+    fn wait_for_sockets(&mut self, latest: Option<Instant>) {
+        let deadlines = [
+            self.handshakes.poll_timeout(),
+            self.listeners.poll_timeout(),
+            latest,
+        ];
+        let due = deadlines.into_iter().flatten().min();
         let wait = due.map(|due| due.saturating_duration_since(Instant::now()));
         let wait = wait.and_then(|wait| Timespec::try_from(wait).ok());
         let mut space = [MaybeUninit::uninit(); 64];

@@ -1,9 +1,13 @@
 //! Creates, unlinks and frees the shared-memory files of one user's connections, on [that user's
 //! thread](super::user_threads).
+//!
+//! Allocating a connection's memory takes most of the handshake, which must be
+//! [short for `pacemakerd`](super::priority). That connects to cpg as root, so once root has done
+//! so, the files of its next such connection are created in advance.
 
 use std::{
     collections::BTreeMap,
-    io,
+    io, mem,
     sync::{Arc, mpsc},
     time::Duration,
 };
@@ -28,8 +32,24 @@ pub(super) struct Files {
     /// Keeps each connection's memory mapped until [`FileJob::Free`], so that this thread frees it.
     /// The client can have made its files much larger.
     mapped: BTreeMap<u64, Option<Mapped>>,
+    spare: Spare,
     /// The server waits until this is dropped, which is after the directories are removed.
     _running: mpsc::Sender<()>,
+}
+
+/// The files of root's next connection to cpg.
+#[derive(Debug)]
+enum Spare {
+    None,
+    /// They are created after the present job.
+    Wanted,
+    Ready(Box<ConnectionFiles>),
+}
+
+#[derive(Debug)]
+struct ConnectionFiles {
+    directory: Directory,
+    memory: ChannelMemory,
 }
 
 /// A job or its outcome, with the number of the connection.
@@ -71,6 +91,7 @@ impl Files {
             shared,
             directories: BTreeMap::new(),
             mapped: BTreeMap::new(),
+            spare: Spare::None,
             _running: running,
         }
     }
@@ -83,17 +104,36 @@ impl Files {
         client: Credentials,
         descriptor: i32,
     ) -> io::Result<ChannelMemory> {
-        let mut directory =
-            Directory::new(self.shared.location_of(client.uid)?, client.pid, descriptor)?;
-        let memory = ChannelMemory::create(kind, &mut directory, service, client)?;
+        let is_like_spare =
+            matches!(kind, ChannelKind::Rings) && service == Service::Cpg && client.uid == ROOT.uid;
+        let spare = is_like_spare.then(|| mem::replace(&mut self.spare, Spare::Wanted));
+        let ConnectionFiles { directory, memory } = match spare {
+            // An administrator may have emptied or replaced the file system since.
+            Some(Spare::Ready(files)) if files.directory.is_in_place() => *files,
+            _ => self.allocate(kind, service, client, descriptor)?,
+        };
         self.directories.insert(number, directory);
         self.mapped.insert(number, memory.mapped());
         Ok(memory)
+    }
+
+    fn allocate(
+        &self,
+        kind: ChannelKind,
+        service: Service,
+        client: Credentials,
+        descriptor: i32,
+    ) -> io::Result<ConnectionFiles> {
+        let mut directory =
+            Directory::new(self.shared.location_of(client.uid)?, client.pid, descriptor)?;
+        let memory = ChannelMemory::create(kind, &mut directory, service, client)?;
+        Ok(ConnectionFiles { directory, memory })
     }
 }
 
 impl Worker for Files {
     const NAME: &str = "client-files";
+    const IS_ADMISSION: bool = true;
     type Job = ForConnection<FileJob>;
     type Outcome = ForConnection<FileOutcome>;
 
@@ -126,7 +166,22 @@ impl Worker for Files {
         ForConnection { number, step }
     }
 
+    fn work_ahead(&mut self) {
+        if matches!(self.spare, Spare::Wanted) {
+            // If this fails, the next client tries again, and reports it.
+            let files = self.allocate(ChannelKind::Rings, Service::Cpg, ROOT, 0);
+            self.spare = files.map_or(Spare::None, |files| Spare::Ready(Box::new(files)));
+        }
+    }
+
     fn is_empty(&self) -> bool {
         self.mapped.is_empty()
     }
 }
+
+/// The client of the [`Spare`] files, whose process is not known yet.
+const ROOT: Credentials = Credentials {
+    pid: 0,
+    uid: 0,
+    gid: 0,
+};

@@ -10,10 +10,12 @@ use std::{
     os::fd::{AsFd, BorrowedFd},
     sync::{Arc, Mutex, PoisonError, mpsc},
     thread,
+    time::Instant,
 };
 
 use super::{
     mailbox::{Receiver, Sender, mailbox},
+    priority::AdmissionPriority,
     quota::QuotaOwner,
 };
 use crate::shm::server::leave_descriptors;
@@ -23,11 +25,17 @@ use crate::shm::server::leave_descriptors;
 pub(super) trait Worker: Send + 'static {
     /// The name of the threads.
     const NAME: &str;
+    /// Whether a client's handshake waits for these jobs. Root's thread then has an
+    /// [`AdmissionPriority`].
+    const IS_ADMISSION: bool = false;
     type Job: Send + 'static;
     type Outcome: Send + 'static;
 
     /// Carries out a job. May block.
     fn work(&mut self, job: Self::Job) -> Self::Outcome;
+
+    /// Prepares later jobs, after an outcome has been sent. May block.
+    fn work_ahead(&mut self) {}
 
     /// Whether it keeps nothing for later jobs, so that its thread can exit.
     fn is_empty(&self) -> bool;
@@ -149,13 +157,16 @@ fn spawn<W: Worker>(
         let lock = || sender.lock().unwrap_or_else(PoisonError::into_inner);
         let kept = lock().descriptor();
         leave_descriptors(&[kept.as_fd()]);
-        for job in received {
+        let mut priority = (W::IS_ADMISSION && owner == QuotaOwner::Privileged)
+            .then(|| AdmissionPriority::new(Instant::now()));
+        while let Some(job) = next_job(&received, priority.as_mut()) {
             let outcome = worker.work(job);
             lock().send(Finished {
                 owner,
                 outcome,
                 is_empty: worker.is_empty(),
             });
+            worker.work_ahead();
         }
     };
     thread::Builder::new()
@@ -163,6 +174,20 @@ fn spawn<W: Worker>(
         .stack_size(STACK_BYTES)
         .spawn(run)?;
     Ok(jobs)
+}
+
+/// Waits for a job. `None`: the thread should exit.
+fn next_job<J>(jobs: &mpsc::Receiver<J>, priority: Option<&mut AdmissionPriority>) -> Option<J> {
+    if let Some(priority) = priority {
+        priority.update(Instant::now());
+        while let Some(due) = priority.poll_timeout() {
+            match jobs.recv_timeout(due.saturating_duration_since(Instant::now())) {
+                Err(mpsc::RecvTimeoutError::Timeout) => priority.update(Instant::now()),
+                job => return job.ok(),
+            }
+        }
+    }
+    jobs.recv().ok()
 }
 
 /// Maximum number of users that have a thread at the same time. Root always gets one.

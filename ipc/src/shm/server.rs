@@ -4,6 +4,7 @@ mod access_list;
 mod datagram;
 mod descriptors;
 mod directory;
+mod scheduling;
 
 use std::{io, sync::atomic::Ordering};
 
@@ -14,6 +15,7 @@ pub use descriptors::leave_descriptors;
 pub(crate) use descriptors::{close_without_waiting, refuse_descriptors};
 use directory::RINGS;
 pub(crate) use directory::{Directory, SHM_DIRECTORY, SharedMemory, control_file};
+pub(crate) use scheduling::Scheduling;
 
 pub(crate) use super::ring_layout::data_file_bytes;
 use super::{

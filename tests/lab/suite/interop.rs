@@ -18,6 +18,7 @@ mod package;
 mod pcs;
 mod puppet;
 mod qdevice;
+mod respawn;
 mod rolling_restart;
 mod runbooks;
 mod rust_corosync;
@@ -43,6 +44,7 @@ pub(crate) fn tests() -> Vec<Test> {
         pcs::tests(),
         puppet::tests(),
         qdevice::tests(),
+        respawn::tests(),
         rolling_restart::tests(),
         runbooks::tests(),
         rust_corosync::tests(),

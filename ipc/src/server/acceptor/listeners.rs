@@ -2,7 +2,8 @@
 //!
 //! The kernel cannot reject a user before the connection is accepted, and libqb's clients fail when
 //! a backlog is full. So a flood is drained as fast as it comes: any pause would hit root's clients,
-//! too. That costs CPU time at normal priority, as the flood itself does.
+//! too. That costs CPU time as the flood itself does, and [mostly](crate::server::priority) at normal
+//! priority.
 
 use std::{
     collections::VecDeque,

@@ -275,6 +275,16 @@ impl Directory {
         give(file.as_fd(), client)
     }
 
+    /// Whether a client would still find these files under their names.
+    pub(crate) fn is_in_place(&self) -> bool {
+        let path = self.path();
+        let identity = |stat: fs::Stat| (stat.st_dev, stat.st_ino);
+        self.files.iter().all(|File { name, file, .. }| {
+            let named = fs::stat(format!("{path}/{name}")).map(identity);
+            named.is_ok() && named == fs::fstat(file).map(identity)
+        })
+    }
+
     /// The files in the order of their creation.
     pub(super) fn files(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         self.files.iter().map(|file| file.file.as_fd())

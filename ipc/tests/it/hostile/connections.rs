@@ -239,6 +239,31 @@ fn a_flood_of_connects_keeps_nobody_out() {
 }
 
 #[test]
+#[ignore = "needs root"]
+fn roots_next_cpg_client_gets_files_that_exist_already_unless_they_were_deleted() {
+    alone(
+        "roots_next_cpg_client_gets_files_that_exist_already_unless_they_were_deleted",
+        || {
+            let (_daemon, instance, good) = world("spare", Limits::default());
+            let prefix = format!("qb-{}-0-0-", std::process::id());
+            // A client is admitted after the next one's files are complete.
+            let spare = || {
+                let entries = fs::read_dir("/dev/shm/corosync-0/0").expect("there");
+                let mut found = entries.flatten().map(|entry| entry.path());
+                let is_spare = |path: &PathBuf| path.to_string_lossy().contains(&prefix);
+                found.find(is_spare).expect("a spare directory")
+            };
+            works(&good);
+            fs::remove_file(spare().join("qb-event-cpg-data")).expect("there");
+            works(&Client::connect(Some(&instance)).expect("connected"));
+            let ready = spare();
+            let raw = Raw::greet(Raw::dial(&instance), &Raw::hello(1_048_576));
+            assert_eq!(raw.directory(), ready);
+        },
+    );
+}
+
+#[test]
 fn a_second_daemon_of_the_same_name_does_not_start() {
     let instance = instance("twice");
     let _first = Server::bind(settings(&instance, Transport::SharedMemory)).expect("free");

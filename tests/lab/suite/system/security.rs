@@ -6,6 +6,7 @@ pub(crate) mod cleartext;
 mod hostile;
 mod keys;
 mod local_users;
+mod priority;
 mod rights;
 mod snapshots;
 
@@ -15,6 +16,7 @@ pub(crate) fn tests() -> Vec<Test> {
         hostile::tests(),
         keys::tests(),
         local_users::tests(),
+        priority::tests(),
         rights::tests(),
         snapshots::tests(),
     ]

@@ -156,8 +156,11 @@ const USAGE: &str = r"
     grep -c /qb- maps
     ls task | wc -l";
 
-/// A client that has connected needs no file, and neither does one of an earlier daemon.
-const HAS_NO_FILES: &str = r#"files=$(find root/dev/shm/corosync-0 -mindepth 2) && [ -z "$files" ]"#;
+/// A client that has connected needs no file, and neither does one of an earlier daemon. This one
+/// has one directory for root's next client.
+const HAS_NO_FILES: &str = r#"
+    files=$(find root/dev/shm/corosync-0 -mindepth 2 -maxdepth 2) &&
+    [ -z "$(echo "$files" | sed "0,\|/qb-${PWD##*/}-0-0-|{//d}")" ]"#;
 
 /// A panic in a helper thread does not end the daemon. A query needs memory in proportion to the
 /// history, which would look like a leak.
