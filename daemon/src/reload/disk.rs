@@ -111,7 +111,7 @@ fn create(config: &Config, kind: FileKind, path: &Path, bytes: &[u8]) -> io::Res
         tracing::warn!(
             file = %path_of(config, kind).display(),
             "cannot keep the file's owner or group, and its file system has no ACLs: some users \
-             can no longer read it; restore them with chown and chmod"
+             can no longer read it; restore its owner, group and mode"
         );
     }
     Ok(())

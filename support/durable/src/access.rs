@@ -15,6 +15,7 @@ use std::{
 use rustix::{
     fs::{XattrFlags, fremovexattr, fsetxattr, getxattr},
     io::Errno,
+    process::geteuid,
 };
 
 /// A file's owner, group, mode and ACL.
@@ -92,6 +93,15 @@ impl FileAccess {
         self
     }
 
+    /// For a copy in another place: it has the same readers, but belongs to this process's user, and
+    /// nobody else may write it.
+    #[must_use]
+    pub fn for_copy(self) -> Self {
+        let mut access = self.read_only().with_owner(geteuid().as_raw());
+        access.owner = READ | WRITE;
+        access
+    }
+
     /// Gives it to a new file, which only its creator may have been able to open so far.
     ///
     /// # Errors
@@ -165,9 +175,13 @@ impl FileAccess {
     fn add_list(&mut self, list: &[u8]) {
         // With an ACL, the group's bits of the mode are its mask.
         let mask = self.group;
-        let (entries, _) = list.get(size_of_val(&VERSION)..).unwrap_or(&[]).as_chunks();
-        for &[tag_low, tag_high, bits, _, a, b, c, d] in entries {
-            let (id, bits) = (u32::from_le_bytes([a, b, c, d]), u16::from(bits) & mask);
+        let (entries, _) = list
+            .get(size_of_val(&VERSION)..)
+            .unwrap_or(&[])
+            .as_chunks::<8>();
+        for &[tag_low, tag_high, bits, _, id @ ..] in entries {
+            let id = u32::from_le_bytes(id);
+            let bits = u16::from(bits) & mask;
             match u16::from_le_bytes([tag_low, tag_high]) {
                 NAMED_USER => self.users.extend([(id, bits)]),
                 NAMED_GROUP => self.groups.extend([(id, bits)]),
@@ -203,6 +217,7 @@ impl FileAccess {
 }
 
 const READ: u16 = 0o4;
+const WRITE: u16 = 0o2;
 const ATTRIBUTE: &str = "system.posix_acl_access";
 /// `XATTR_SIZE_MAX` of Linux.
 const ATTRIBUTE_BYTES_MAX: usize = 1 << 16;

@@ -215,7 +215,7 @@ fn tell_changes(conversion: &Conversion, as_json: bool) -> io::Result<()> {
 /// Writes a new, complete file, or none. Never overwrites an existing file, which an administrator
 /// may have edited. It gets the readers of `source`, because it may contain the cluster key.
 fn write_new(path: &Path, text: &str, source: &Path) -> io::Result<()> {
-    let access = FileAccess::of(source)?;
+    let access = FileAccess::of(source)?.for_copy();
     let mut file = File::options()
         .write(true)
         .create_new(true)

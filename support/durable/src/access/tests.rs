@@ -109,3 +109,18 @@ fn without_lists_a_new_group_gets_only_what_everyone_had() {
     assert_eq!(mode_for_other_group(0o6, 0o4), 0o644);
     assert_eq!(mode_for_other_group(0, 0o4), 0o600);
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_copy_has_the_same_readers_but_no_other_writer() {
+    let directory = tempfile::tempdir().unwrap();
+    fs::set_permissions(&directory, Permissions::from_mode(0o755)).unwrap();
+    let [source, copy] = ["source", "copy"].map(|name| directory.path().join(name));
+    fs::write(&source, "text").unwrap();
+    chown(&source, Some(FORMER), Some(FORMER)).unwrap();
+    fs::set_permissions(&source, Permissions::from_mode(0o660)).unwrap();
+    let access = FileAccess::of(&source).unwrap().for_copy();
+    crate::create_like(&copy, b"text", &access).unwrap();
+    assert_eq!(readers(&copy), readers(&source));
+    assert!(as_user(FORMER, &[FORMER], || fs::write(&copy, "other")).is_err());
+}
