@@ -255,7 +255,8 @@ fn roots_next_cpg_client_gets_files_that_exist_already_unless_they_were_deleted(
             };
             works(&good);
             fs::remove_file(spare().join("qb-event-cpg-data")).expect("there");
-            works(&Client::connect(Some(&instance)).expect("connected"));
+            let next = Client::connect(Some(&instance)).expect("connected");
+            assert_eq!(next.local_get().expect("an answer"), 1);
             let ready = spare();
             let raw = Raw::greet(Raw::dial(&instance), &Raw::hello(1_048_576));
             assert_eq!(raw.directory(), ready);

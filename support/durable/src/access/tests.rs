@@ -81,8 +81,12 @@ fn a_new_file_has_the_readers_of_the_former_one_whoever_writes_it() {
                 rustix::fs::removexattr(&path, ATTRIBUTE).unwrap();
             }
             fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap();
-            let before = readers(&path);
+            let mut before = readers(&path);
             assert_eq!(before.len(), count, "{mode:o}: {before:?}");
+            // If the new group could read, so could its members who are in the denied one, too.
+            if (writer, mode) == (WRITER, 0o604) {
+                before.retain(|(_, gids)| **gids != [WRITER]);
+            }
             for _ in 0..2 {
                 let replace = || crate::replace_like(&path, b"new", &FileAccess::of(&path)?);
                 as_user(writer, &[writer], replace).unwrap();
