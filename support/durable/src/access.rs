@@ -42,7 +42,8 @@ pub enum Readers {
 }
 
 impl FileAccess {
-    /// Reads that of a file. A symlink is followed.
+    /// Reads that of a file. A symlink is followed. Its target may be protected only by a closed
+    /// directory, which a file in the place of the link would lack. Then only the owner has access.
     ///
     /// # Errors
     /// If the file does not exist, or its ACL cannot be read.
@@ -58,6 +59,11 @@ impl FileAccess {
             users: BTreeMap::new(),
             groups: BTreeMap::new(),
         };
+        if path.is_symlink() && is_in_closed_directory(&path.canonicalize()?) {
+            access.group = 0;
+            access.others = 0;
+            return Ok(access);
+        }
         let mut list = vec![0; ATTRIBUTE_BYTES_MAX];
         match getxattr(path, ATTRIBUTE, &mut list[..]) {
             Ok(bytes) => access.add_list(&list[..bytes]),
@@ -214,6 +220,16 @@ impl FileAccess {
         add(OTHERS, self.others, NO_ID);
         list
     }
+}
+
+/// Whether some users cannot enter a directory above this file.
+fn is_in_closed_directory(path: &Path) -> bool {
+    let is_open = |directory: &Path| {
+        directory
+            .metadata()
+            .is_ok_and(|it| it.mode() & 0o11 == 0o11)
+    };
+    !path.ancestors().skip(1).all(is_open)
 }
 
 const READ: u16 = 0o4;

@@ -128,3 +128,14 @@ fn a_copy_has_the_same_readers_but_no_other_writer() {
     assert_eq!(readers(&copy), readers(&source));
     assert!(as_user(FORMER, &[FORMER], || fs::write(&copy, "other")).is_err());
 }
+
+#[test]
+fn a_file_in_the_place_of_a_symlink_stays_as_closed_as_its_target_was() {
+    let directory = tempfile::tempdir().unwrap();
+    let [target, link] = ["target", "link"].map(|name| directory.path().join(name));
+    crate::create(&target, b"secret", 0o644).unwrap();
+    std::fs::set_permissions(directory.path(), Permissions::from_mode(0o700)).unwrap();
+    std::os::unix::fs::symlink(&target, &link).unwrap();
+    crate::replace_like(&link, b"secret", &FileAccess::of(&link).unwrap()).unwrap();
+    assert_eq!(link.symlink_metadata().unwrap().mode() & 0o777, 0o600);
+}
