@@ -162,11 +162,10 @@ fn a_lost_arbiter_is_a_warning_and_can_be_replaced_and_removed() {
             "{finding}"
         );
         wait_incident(&pair.cluster, killed, &["the arbiter", &address]);
-        wait_metric(
-            &pair.cluster,
-            1,
-            &format!("corosync_arbiter_up{{address=\"{address}\"}} 0"),
-        );
+        for (name, value) in [("up", 0), ("node_current", 1)] {
+            let line = format!("corosync_arbiter_{name}{{address=\"{address}\"}} {value}");
+            wait_metric(&pair.cluster, 1, &line);
+        }
         for command in [
             &["status"][..],
             &["doctor"],

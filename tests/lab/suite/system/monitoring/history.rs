@@ -218,6 +218,7 @@ fn dashboard_and_alert_rules_use_metrics_of_a_real_daemon() {
         // There are no clients and no arbiters here, and there may be no findings.
         // `system::membership` reads the arbiters' metrics.
         let absent = [
+            "corosync_arbiter_node_current",
             "corosync_arbiter_record_fault",
             "corosync_arbiter_up",
             "corosync_clients",

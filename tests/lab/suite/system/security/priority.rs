@@ -73,8 +73,8 @@ fn a_flood_of_connections_ends_the_priority_of_admission_and_not_the_ring() -> O
     let address = SocketAddr::from_abstract_name(format!("{:\0<107}", "cpg")).expect("it fits");
     let dial = || drop(UnixStream::connect_addr(&address).expect("it listens"));
     let open = || drop(Client::connect(None));
-    let floods: [(u32, &(dyn Fn() + Sync), &str, &[u32]); 3] = [
-        (STRANGER, &dial, "acceptor", &[0]),
+    let floods = [
+        (STRANGER, &dial as &(dyn Fn() + Sync), "acceptor", &[0][..]),
         (USER, &dial, "acceptor", &[0]),
         (0, &open, "client-files", &[0, 0]),
     ];
