@@ -110,8 +110,8 @@ fn create(config: &Config, kind: FileKind, path: &Path, bytes: &[u8]) -> io::Res
     if durable::create_like(path, bytes, &access)? == Readers::Fewer {
         tracing::warn!(
             file = %path_of(config, kind).display(),
-            "cannot keep the file's owner or group, and its file system has no ACLs: some users \
-             can no longer read it; restore its owner, group and mode"
+            "cannot keep the file's owner, group or ACL, so some users can no longer read it; to \
+             keep a group, add it to SupplementaryGroups= in the daemon's unit"
         );
     }
     Ok(())

@@ -1,8 +1,10 @@
-//! Who may use a file, so that the file which replaces it can have the same readers.
+//! Who may use a file, so that the file which replaces it has no other readers.
 //!
 //! The mode alone is not enough: `root:haclient 0640` and `root:daemon 0640` have different
-//! readers. A process without `CAP_CHOWN` cannot keep every owner and group, but it can name them
-//! in the access control list (ACL) of its own file; see acl(5).
+//! readers. A process without `CAP_CHOWN` cannot keep every owner and group, and those then lose
+//! access. An access control list (ACL) is copied, but never made up for them: its mask appears as
+//! the group's bits of the mode, so a plain `tar` would let the new group read, and `chgrp` would no
+//! longer revoke anything.
 
 use std::{
     collections::BTreeMap,
@@ -37,7 +39,7 @@ pub struct FileAccess {
 pub enum Readers {
     /// The same users as before.
     Same,
-    /// Some have lost access, because the file system has refused the ACL.
+    /// Some have lost access, because the owner, the group or the ACL could not be kept.
     Fewer,
 }
 
@@ -99,13 +101,14 @@ impl FileAccess {
         self
     }
 
-    /// For a copy in another place: it has the same readers, but belongs to this process's user, and
-    /// nobody else may write it.
+    /// For a copy in another place: it belongs to this process's user, and nobody else may write it.
     #[must_use]
     pub fn for_copy(self) -> Self {
-        let mut access = self.read_only().with_owner(geteuid().as_raw());
-        access.owner = READ | WRITE;
-        access
+        Self {
+            uid: geteuid().as_raw(),
+            owner: READ | WRITE,
+            ..self.read_only()
+        }
     }
 
     /// Gives it to a new file, which only its creator may have been able to open so far.
@@ -113,47 +116,36 @@ impl FileAccess {
     /// # Errors
     /// If not even the mode can be set.
     pub fn apply(&self, file: &File) -> io::Result<Readers> {
-        // Either may be refused. The ACL makes up for that.
+        // Either may be refused.
         let _ = fchown(file, None, Some(self.gid));
         let _ = fchown(file, Some(self.uid), None);
         let now = file.metadata()?;
-        let access = self.clone().with_owner(now.uid()).with_group(now.gid());
-        if access.is_extended() {
-            let list = access.encode();
-            if fsetxattr(file, ATTRIBUTE, &list, XattrFlags::empty()).is_ok() {
-                return Ok(Readers::Same);
+        let has_group = now.gid() == self.gid;
+        let has_list = has_group
+            && self.is_extended()
+            && fsetxattr(file, ATTRIBUTE, &self.encode(), XattrFlags::empty()).is_ok();
+        if !has_list {
+            // The directory's default ACL can name users whom the former file did not admit.
+            match fremovexattr(file, ATTRIBUTE) {
+                Ok(()) | Err(Errno::NODATA | Errno::NOTSUP) => {}
+                Err(error) => return Err(error.into()),
             }
+            let mode = if has_group && !self.is_extended() {
+                self.mode(self.group, self.others)
+            } else {
+                self.mode(self.everyone(), self.everyone())
+            };
+            file.set_permissions(Permissions::from_mode(mode))?;
         }
-        // The directory's default ACL can name users whom the former file did not admit.
-        match fremovexattr(file, ATTRIBUTE) {
-            Ok(()) | Err(Errno::NODATA | Errno::NOTSUP) => {}
-            Err(error) => return Err(error.into()),
-        }
-        file.set_permissions(Permissions::from_mode(access.mode_without_list()))?;
-        Ok(if access.is_extended() {
-            Readers::Fewer
-        } else {
-            Readers::Same
-        })
-    }
-
-    fn with_owner(mut self, uid: u32) -> Self {
+        let is_lost = |bits: u16| bits & !self.everyone() & READ != 0;
         // Root reads every file.
-        if uid != self.uid && self.uid != 0 && self.owner & !self.everyone() & READ != 0 {
-            self.users.insert(self.uid, READ);
+        let is_owner_lost = now.uid() != self.uid && self.uid != 0 && is_lost(self.owner);
+        let is_rest_kept = has_list || has_group && !self.is_extended();
+        let mut rest = self.named().chain([self.group, self.others]);
+        if is_owner_lost || !is_rest_kept && rest.any(is_lost) {
+            return Ok(Readers::Fewer);
         }
-        self.uid = uid;
-        self
-    }
-
-    /// Members of the new group get only what they have whichever other groups they are in.
-    fn with_group(mut self, gid: u32) -> Self {
-        if gid != self.gid && (self.group != self.others || self.is_extended()) {
-            *self.groups.entry(self.gid).or_default() |= self.group;
-            self.group = self.everyone();
-        }
-        self.gid = gid;
-        self
+        Ok(Readers::Same)
     }
 
     /// The permissions that every user has.
@@ -170,10 +162,8 @@ impl FileAccess {
         self.named().next().is_some()
     }
 
-    /// A named entry can also deny. Without it, its users count as the group or as others.
-    fn mode_without_list(&self) -> u32 {
-        let limit = self.named().fold(0o7, |common, bits| common & bits);
-        u32::from((self.owner << 6) | ((self.group & limit) << 3) | (self.others & limit))
+    fn mode(&self, group: u16, others: u16) -> u32 {
+        u32::from((self.owner << 6) | (group << 3) | others)
     }
 
     /// Adds an ACL in the form of `linux/posix_acl_xattr.h`: a version, and entries of a tag,

@@ -56,7 +56,7 @@ fn list() -> FileAccess {
 
 #[test]
 #[ignore = "needs root"]
-fn a_new_file_has_the_readers_of_the_former_one_whoever_writes_it() {
+fn a_new_file_has_no_new_reader_whichever_user_writes_it() {
     let directory = tempfile::tempdir().unwrap();
     fs::set_permissions(&directory, Permissions::from_mode(0o777)).unwrap();
     let set_list = |path: &Path, name| {
@@ -81,37 +81,22 @@ fn a_new_file_has_the_readers_of_the_former_one_whoever_writes_it() {
                 rustix::fs::removexattr(&path, ATTRIBUTE).unwrap();
             }
             fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap();
-            let mut before = readers(&path);
+            let before = readers(&path);
             assert_eq!(before.len(), count, "{mode:o}: {before:?}");
-            // If the new group could read, so could its members who are in the denied one, too.
-            if (writer, mode) == (WRITER, 0o604) {
-                before.retain(|(_, gids)| **gids != [WRITER]);
-            }
-            for _ in 0..2 {
-                let replace = || crate::replace_like(&path, b"new", &FileAccess::of(&path)?);
-                as_user(writer, &[writer], replace).unwrap();
-                assert_eq!(readers(&path), before, "{writer}, {mode:o}, {has_list}");
+            // Only root can keep the owner and the group.
+            let is_kept = writer == 0 || mode == 0o644;
+            let expected = if is_kept { before } else { Vec::new() };
+            let new = directory.path().join(format!("{writer}.{mode}.{has_list}"));
+            let create = || crate::create_like(&new, b"new", &FileAccess::of(&path)?);
+            let result = as_user(writer, &[writer], create).unwrap();
+            assert_eq!(readers(&new), expected, "{}", new.display());
+            assert_eq!(result == Readers::Same, is_kept, "{}", new.display());
+            if !is_kept {
+                // An archive without ACLs keeps only the mode.
+                assert_eq!(new.metadata().unwrap().mode() & 0o777, 0o600);
             }
         }
     }
-}
-
-#[test]
-fn without_lists_a_new_group_gets_only_what_everyone_had() {
-    let mode_for_other_group = |group, others| {
-        let access = FileAccess {
-            group,
-            others,
-            users: BTreeMap::new(),
-            groups: BTreeMap::new(),
-            ..list()
-        };
-        access.with_group(WRITER).mode_without_list()
-    };
-    assert_eq!(mode_for_other_group(0o4, 0), 0o600);
-    assert_eq!(mode_for_other_group(0o4, 0o4), 0o644);
-    assert_eq!(mode_for_other_group(0o6, 0o4), 0o644);
-    assert_eq!(mode_for_other_group(0, 0o4), 0o600);
 }
 
 #[test]

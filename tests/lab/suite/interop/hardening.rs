@@ -102,12 +102,19 @@ fn errors_about_shared_memory_name_the_path() {
 /// The daemon has the group `daemon`, and cannot give a file to most others.
 fn a_change_keeps_the_readers_of_the_configuration_and_the_key() {
     let machine = boot(&[]);
-    machine.run(1, "systemctl start corosync");
+    machine.run(
+        1,
+        r"mkdir -p /etc/systemd/system/corosync.service.d && cd /etc/systemd/system/corosync.service.d &&
+          printf '[Service]\nSupplementaryGroups=haclient\n' >readers.conf &&
+          systemctl daemon-reload && systemctl start corosync",
+    );
     for (token, (owner, mode, expected)) in (2000..).step_by(2).zip([
         ("root:haclient", "640", "hacluster:haclient"),
         ("root:root", "640", "nobody:root"),
         ("root:daemon", "640", "daemon:daemon"),
         ("root:haclient", "600", ""),
+        // The daemon is not in that group.
+        ("root:games", "640", ""),
     ]) {
         machine.run(
             1,
@@ -134,6 +141,12 @@ fn a_change_keeps_the_readers_of_the_configuration_and_the_key() {
                 assert_eq!(readers(&machine, &path), expected, "{file}, {owner} {mode}");
             }
         }
+        // The guide's backup and restore.
+        machine.run(
+            1,
+            "tar -czf /tmp/backup -C /etc corosync && tar -xzf /tmp/backup -C /etc",
+        );
+        assert_eq!(readers(&machine, "/etc/corosync/authkey"), expected);
     }
 }
 
