@@ -101,7 +101,7 @@ fn a_new_file_has_no_new_reader_whichever_user_writes_it() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_copy_has_the_same_readers_but_no_other_writer() {
+fn a_copy_keeps_the_group_but_has_no_other_writer() {
     let directory = tempfile::tempdir().unwrap();
     fs::set_permissions(&directory, Permissions::from_mode(0o755)).unwrap();
     let [source, copy] = ["source", "copy"].map(|name| directory.path().join(name));
@@ -110,7 +110,9 @@ fn a_copy_has_the_same_readers_but_no_other_writer() {
     fs::set_permissions(&source, Permissions::from_mode(0o660)).unwrap();
     let access = FileAccess::of(&source).unwrap().for_copy();
     crate::create_like(&copy, b"text", &access).unwrap();
-    assert_eq!(readers(&copy), readers(&source));
+    let mut group = readers(&source);
+    group.retain(|(uid, _)| *uid != FORMER);
+    assert_eq!(readers(&copy), group);
     assert!(as_user(FORMER, &[FORMER], || fs::write(&copy, "other")).is_err());
 }
 
