@@ -1,9 +1,11 @@
 //! Joins the groups that are the same fault again.
 
+use api::ArbiterLoss;
+
 use crate::{
     cause::Cause,
     group::Group,
-    symptom::Symptom,
+    symptom::{Detail, Symptom},
     time::{Delta, End, RECONNECT, Time},
     timeline::Timeline,
 };
@@ -108,6 +110,12 @@ impl Series<'_> {
         let own = &self.group;
         let other = &later.group;
         if !own.symptoms[0].is_like(other.symptoms[0]) || self.end + REPEATED < End::At(start) {
+            return false;
+        }
+        // Each wait for current nodes is about other changes, unless only a restart has interrupted it.
+        if matches!(own.detail(), Detail::Arbiter(_, ArbiterLoss::Outdated))
+            && !own.may_have_lasted()
+        {
             return false;
         }
         // A rolling restart is one piece of work.
