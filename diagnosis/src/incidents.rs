@@ -7,11 +7,11 @@ use crate::{
     describe::describe,
     effects,
     group::{self, Group, Together},
-    problem::{Effect, EffectKind, Finding, Incident, Measure, Severity},
+    problem::{Effect, EffectKind, Finding, Incident, Measure, Problem, Severity},
     recovery, repetitions, split_brain, stalls,
     symptom::Symptom,
-    time::{DAY, Delta, RECONNECT, SLACK},
-    timeline::Timeline,
+    time::{DAY, Delta, End, RECONNECT, SLACK, Time},
+    timeline::{Row, Timeline},
 };
 
 /// Incidents that are over remain findings for this long. Outages, pauses, stalls and a split
@@ -160,9 +160,14 @@ fn recent(timeline: &Timeline<'_>, incident: &Incident) -> Option<Finding> {
     }
     let ago = ago.max(Delta::ZERO);
     finding.problem.text += &match problem.cause {
-        _ if incident.may_have_lasted => {
-            format!("; that was last reported {ago} ago, and its end was not recorded")
-        }
+        _ if incident.may_have_lasted => match reunion(timeline, incident) {
+            Some(at) => format!(
+                "; that was last reported {ago} ago, and may have lasted until the nodes were in \
+                 one ring again, {} ago",
+                (timeline.now - at).max(Delta::ZERO)
+            ),
+            None => format!("; that was last reported {ago} ago, and its end was not recorded"),
+        },
         // A daemon reports these when they begin, and not when they end.
         SlowMachine | Duplicate | SelectiveLoss | InvitationReused | UnrequestedKeys
         | ReloadRefused | Unexplained | Fenced => format!("; that was reported {ago} ago"),
@@ -171,6 +176,31 @@ fn recent(timeline: &Timeline<'_>, incident: &Incident) -> Option<Finding> {
         _ => format!("; that ended {ago} ago"),
     };
     Some(finding)
+}
+
+/// If an incident has kept nodes apart: when the first ring after it had them all.
+fn reunion(timeline: &Timeline<'_>, incident: &Incident) -> Option<Time> {
+    use Cause::{Disconnected, NotConnected, OneWay, PortClosed, Silent};
+    let Problem {
+        cause,
+        nodes,
+        peers,
+        ..
+    } = &incident.problem;
+    if !matches!(
+        cause,
+        Disconnected | NotConnected | OneWay | PortClosed | Silent
+    ) {
+        return None;
+    }
+    let has_all = |row: &&Row<'_>| {
+        row.kind() == EventKind::Ring
+            && nodes.union(peers).all(|it| row.what.members().contains(it))
+    };
+    let later = timeline.all_between(incident.end().time()?, End::Open);
+    later
+        .filter_map(|log| Some(log.iter().find(has_all)?.at))
+        .min()
 }
 
 /// What an incident has cost, unless an administrator has asked for that.

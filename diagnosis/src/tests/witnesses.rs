@@ -196,7 +196,7 @@ fn an_outage_has_not_ended_because_all_nodes_were_reset() {
     cluster.heal(961.0);
     let text = "the network between all nodes was down, although corosync was running on both sides; \
                 there was a loss of membership and quorum; that was last reported 100 s ago, and \
-                its end was not recorded";
+                may have lasted until the nodes were in one ring again, 39 s ago";
     let texts = cluster.finding_texts();
     assert!(texts.iter().any(|it| it == text), "{texts:#?}");
 }
@@ -211,6 +211,11 @@ fn a_silence_has_not_ended_because_its_witness_has_rebooted() {
     let text = "nothing arrived from node 2 at node 1; there was a loss of membership; that was last \
                 reported 8 min 20 s ago, and its end was not recorded";
     assert!(texts.iter().any(|it| it == text), "{texts:#?}");
+
+    cluster.heal(995.0);
+    let texts = cluster.finding_texts();
+    let end = "8 min 20 s ago, and may have lasted until the nodes were in one ring again, 5 s ago";
+    assert!(texts.iter().any(|it| it.ends_with(end)), "{texts:#?}");
 }
 
 #[test]

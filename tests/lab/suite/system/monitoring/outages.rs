@@ -186,7 +186,8 @@ fn an_outage_that_ends_in_a_reset_of_all_nodes_has_no_known_end() {
     let text = wait_for(&cluster, 1, "doctor", &["3 of 3 nodes have reported"]);
     let outage = text.lines().find(|line| line.contains("was down"));
     assert!(
-        outage.is_some_and(|line| line.ends_with("its end was not recorded")),
+        outage
+            .is_some_and(|line| line.contains("may have lasted until the nodes were in one ring")),
         "{text}"
     );
 }
