@@ -27,9 +27,21 @@ pub(super) fn check(timeline: &Timeline<'_>, found: &mut Found) {
              shows whether the record was damaged",
         );
     }
-    let members = local.view.members.iter().copied();
-    let outdated: Vec<u32> = members.filter(|node| is_outdated(local, *node)).collect();
-    if local.view.is_quorate && !outdated.is_empty() {
+    if !local.view.is_quorate {
+        return;
+    }
+    let listed = local.nodes.iter().filter(|(_, node)| !node.is_removed);
+    let (outdated, absent): (Vec<u32>, Vec<u32>) = listed
+        .map(|(node, _)| *node)
+        .filter(|node| is_outdated(local, *node))
+        .partition(|node| local.view.members.contains(node));
+    if !absent.is_empty() {
+        let text = "could not start alone: the cluster has gone on without it, so it lacks changes";
+        found
+            .add(Warning, Cause::NotCurrent, absent, text)
+            .check("before you stop the running nodes, let it rejoin; or else start those first");
+    }
+    if !outdated.is_empty() {
         let text =
             "could not take over yet: the arbiter does not know it to have the latest changes";
         found.add(Warning, Cause::NotCurrent, outdated, text).check(

@@ -121,3 +121,40 @@ fn an_outdated_node_says_since_when_as_far_as_it_knows() {
         );
     }
 }
+
+#[test]
+fn a_node_that_is_off_could_not_start_alone() {
+    let mut cluster = pair(&[arbiter(&[1])]);
+    cluster.lose(100.0, &[1], &[2], PeerLoss::Silent);
+    let findings = cluster.diagnose().findings.into_iter();
+    let mut problems = findings.map(|it| it.problem);
+    let problem = problems.find(|it| it.cause == Cause::NotCurrent).unwrap();
+    assert_eq!(problem.nodes, [2].into());
+    assert!(
+        problem.text.contains("could not start alone"),
+        "{problem:?}"
+    );
+}
+
+#[test]
+fn two_waits_with_a_recovery_between_them_are_two_incidents() {
+    let mut cluster = pair(&[arbiter(&[1, 2])]);
+    let address = ([192, 0, 2, 9], 5404).into();
+    let wait = |since: f64| NodeEvent::ArbiterLost {
+        arbiter: address,
+        cause: api::ArbiterLoss::Outdated,
+        current: vec![2],
+        behind_since_ms: Some(EPOCH_MS + ms(since)),
+    };
+    cluster.add(1, 100.0, wait(50.0));
+    cluster.add(1, 120.0, NodeEvent::ArbiterAnswers { arbiter: address });
+    cluster.add(1, 180.0, wait(150.0));
+    // A restart does not end a wait.
+    cluster.start(1, 190.0, PreviousRun::Stopped, None);
+    cluster.add(1, 195.0, wait(150.0));
+    cluster.add(1, 200.0, NodeEvent::ArbiterAnswers { arbiter: address });
+    let incidents = cluster.diagnose().incidents.into_iter();
+    let waits = incidents.filter(|it| it.problem.cause == Cause::ArbiterLost);
+    let starts = waits.map(|it| u64::try_from(it.start_ms).unwrap() - EPOCH_MS);
+    assert_eq!(Vec::from_iter(starts), [180_000, 100_000]);
+}
