@@ -21,6 +21,9 @@ const CHECK_MAX: Duration = Duration::from_secs(1);
 /// Maximum number of configuration errors to list.
 const ERRORS_MAX: usize = 4;
 
+const OUT_OF_REACH: &str = "corosync.service is running, but this command cannot reach it: the \
+    command has a network namespace of its own, as with PrivateNetwork=yes, or needs --instance";
+
 /// `error`: why the request has failed.
 pub(super) fn reasons(daemon: &Daemon, error: &ClientError, is_original: bool) -> NoDaemon {
     let mut reasons = match error {
@@ -49,18 +52,23 @@ pub(super) fn reasons(daemon: &Daemon, error: &ClientError, is_original: bool) -
 
 /// Pacemaker's unit starts the daemon, too.
 fn is_disabled() -> bool {
-    let is = |unit, state| {
-        let answer = program::run(&["systemctl", "show", "--value", "-pUnitFileState", unit]);
-        answer.is_ok_and(|answer| answer.trim() == state)
-    };
-    is("corosync", "disabled") && !is("pacemaker", "enabled")
+    unit_has("corosync", "UnitFileState", "disabled")
+        && !unit_has("pacemaker", "UnitFileState", "enabled")
+}
+
+fn unit_has(unit: &str, property: &str, value: &str) -> bool {
+    let answer = program::run(&["systemctl", "show", "--value", "-p", property, unit]);
+    answer.is_ok_and(|answer| answer.trim() == value)
 }
 
 /// Nothing listens on the admin socket. This finds out whether something else serves corosync's
 /// clients.
 pub(super) fn listener(daemon: &Daemon) -> NoDaemon {
     let error = match daemon.cmap() {
-        Err(Error::NotRunning(_)) => None,
+        // The unit is active only while the daemon listens.
+        Err(Error::NotRunning(_)) => (daemon.is_the_systems()
+            && unit_has("corosync", "ActiveState", "active"))
+        .then(|| OUT_OF_REACH.to_owned()),
         Ok(_) => Some(WITHOUT_ADMIN_SOCKET.to_owned()),
         Err(error) => Some(error.to_string()),
     };
