@@ -1,9 +1,13 @@
 //! Reads a configuration that may replace the one in use, and checks it. All of this may block, on
 //! the disk and on DNS.
 
-#![allow(clippy::disallowed_methods, reason = "runs on a worker")]
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "runs on a worker"
+)]
 
-use std::{fmt::Display, io, path::Path, sync::Arc};
+use std::{fmt::Display, fs::File, io, path::Path, sync::Arc};
 
 use bytes::Bytes;
 use config::{
@@ -122,6 +126,12 @@ pub(super) fn parse(
 ) -> Result<ParsedText<Candidate>, Checked> {
     let path = &running.file;
     let own_stamp = disk::stamp(path);
+    // A missing or damaged file can be replaced. One that cannot be opened would get no backup, and
+    // that would show only after the other nodes have applied the change.
+    durable::allow_missing(File::open(path).map(drop)).map_err(|error| {
+        let advice = "check its owner and mode; the daemon is user 0 without capabilities";
+        refusal(path, [format!("cannot read the file: {error}; {advice}")])
+    })?;
     let own = config::text_of(path).ok();
     let own = own.and_then(|own| ConfigText::new(&own, path).ok());
     let text = std::str::from_utf8(text)

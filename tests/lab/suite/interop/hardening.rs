@@ -16,6 +16,8 @@ pub(crate) fn tests() -> Vec<Test> {
         [Machines(PYTHON), PythonPackage] python_connects_from_hardened_units_and_containers,
         [Machines(&[])] errors_about_shared_memory_name_the_path,
         [Machines(&[])] a_change_keeps_the_readers_of_the_configuration_and_the_key,
+        [Machines(&[])] a_change_is_refused_while_the_daemon_cannot_read_its_file,
+        [Machines(&[])] a_daemon_that_is_out_of_reach_is_not_said_to_have_crashed,
         [Machines(&[])] a_start_keeps_the_readers_of_the_logs,
     ]
 }
@@ -147,6 +149,36 @@ fn a_change_keeps_the_readers_of_the_configuration_and_the_key() {
             "tar -czf /tmp/backup -C /etc corosync && tar -xzf /tmp/backup -C /etc",
         );
         assert_eq!(readers(&machine, "/etc/corosync/authkey"), expected);
+    }
+}
+
+fn a_change_is_refused_while_the_daemon_cannot_read_its_file() {
+    const FILE: &str = "/etc/corosync/corosync.conf";
+    const CHANGE: &str = "corosyncctl config set totem.token 2000";
+    let machine = boot(&[]);
+    machine.run(
+        1,
+        &format!("systemctl start corosync && chown games {FILE} && chmod 600 {FILE}"),
+    );
+    let error = machine.run(1, &format!("! {CHANGE}"));
+    let cause = format!("{FILE}: cannot read the file: Permission denied");
+    assert!(error.contains(&cause), "{error}");
+    machine.run(1, &format!("chown root {FILE} && {CHANGE}"));
+}
+
+fn a_daemon_that_is_out_of_reach_is_not_said_to_have_crashed() {
+    let machine = boot(&[]);
+    machine.run(1, "systemctl start corosync");
+    let [doctor, history] = ["doctor", "history"].map(|command| {
+        let script = format!("{UNIT} -p PrivateNetwork=yes corosyncctl {command} || true");
+        machine.run(1, &script)
+    });
+    assert!(doctor.contains("PrivateNetwork=yes"), "{doctor}");
+    for text in [doctor, history] {
+        assert!(
+            !text.contains("crash") && !text.contains("not running"),
+            "{text}"
+        );
     }
 }
 
