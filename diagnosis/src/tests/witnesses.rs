@@ -214,7 +214,8 @@ fn a_silence_has_not_ended_because_its_witness_has_rebooted() {
 
     cluster.heal(995.0);
     let texts = cluster.finding_texts();
-    let end = "8 min 20 s ago, and may have lasted until the nodes were in one ring again, 5 s ago";
+    let end =
+        "8 min 20 s ago, and may have lasted until the nodes were in one ring again, 5.0 s ago";
     assert!(texts.iter().any(|it| it.ends_with(end)), "{texts:#?}");
 }
 
