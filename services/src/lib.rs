@@ -24,6 +24,7 @@ mod cfg;
 mod change;
 mod cmap;
 mod cpg;
+mod current;
 mod dispatch;
 pub mod event;
 mod evs;

@@ -19,7 +19,6 @@
 //! with quorum have a Proxmox host in common.
 
 mod feed;
-mod halves;
 mod leavers;
 mod report;
 
@@ -41,13 +40,13 @@ use votes::{Tally, VoteState, lease::QuorumLease};
 
 use self::{
     feed::Feed,
-    halves::Halves,
     leavers::Leavers,
     report::{HostReport, HostUpdate},
 };
 use super::{HostFact, NodeFacts, Step};
 use crate::{
     cpg::Cpg,
+    current::halves::Halves,
     node::{
         codec,
         effect::DisconnectCause,

@@ -7,7 +7,6 @@ mod arbitration;
 mod local;
 pub(crate) mod relay;
 mod secrets;
-mod terms;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -23,7 +22,6 @@ use tracing::info;
 use votes::{Change, Device, DeviceSettings, NodeVotes, Settings, VoteState, lease::QuorumLease};
 
 pub(super) use self::arbitration::Situation;
-pub(crate) use self::terms::{Replica, ReplicaHalf};
 use self::{
     arbiters::Arbiters,
     arbitration::{ArbiterVote, Arbitration},
@@ -31,6 +29,7 @@ use self::{
     secrets::Credential,
 };
 use super::{message::VoteMessage, route::Route};
+pub(crate) use crate::current::terms::{Replica, ReplicaHalf};
 use crate::{
     event::client_ring,
     node::{effect::Effect, outbox::Outbox, settings::ArbiterList, time_limits::earlier},

@@ -19,7 +19,8 @@ use protocol::{
     random,
 };
 
-use super::{relay, secrets::Credential, terms::Terms};
+use super::{relay, secrets::Credential};
+use crate::current::terms::Terms;
 use crate::node::{effect::Effect, outbox::Outbox};
 
 /// The arbiters that vote together as one quorum device.

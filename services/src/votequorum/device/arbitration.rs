@@ -24,10 +24,8 @@ use votes::{
     lease::{QuorumLease, RingWatch},
 };
 
-use super::{
-    arbiters::{Arbiters, Turn},
-    terms::Replica,
-};
+use super::arbiters::{Arbiters, Turn};
+use crate::current::terms::Replica;
 use crate::node::{outbox::Outbox, settings::ArbiterList};
 
 /// This node's dealings with the arbiters.

@@ -14,7 +14,7 @@ use crate::votequorum::{ReplicaHalf, VoteOutcome};
 
 /// The halves that this node's pmxcfs is in, or has just been in.
 #[derive(Debug, Default)]
-pub(super) struct Halves {
+pub(crate) struct Halves {
     /// The nodes that count for the present group. Empty if it has too few votes.
     workers: Side,
     /// Whether they are a half.
@@ -29,7 +29,7 @@ pub(super) struct Halves {
 impl Halves {
     /// These nodes count for the group now. Unchanged ones need no new permission when the ring grows,
     /// because no other node can have caught up without them.
-    pub(super) fn follow(&mut self, workers: Side, is_half: bool) {
+    pub(crate) fn follow(&mut self, workers: Side, is_half: bool) {
         if workers != self.workers && is_half {
             self.wait_for(&workers);
         }
@@ -41,12 +41,12 @@ impl Halves {
     }
 
     /// The next group needs its own permission, even if it has the same nodes.
-    pub(super) fn end_group(&mut self) {
+    pub(crate) fn end_group(&mut self) {
         self.follow(Side::new(), false);
     }
 
     /// Only these nodes, a half, have the last writes of a ring.
-    pub(super) fn keep_last_writes(&mut self, workers: &Side) {
+    pub(crate) fn keep_last_writes(&mut self, workers: &Side) {
         if *workers != self.workers {
             self.wait_for(workers);
         }
@@ -59,7 +59,7 @@ impl Halves {
     }
 
     /// The half that the arbiters' records must be narrowed to.
-    pub(super) fn half(&self) -> Option<ReplicaHalf<'_>> {
+    pub(crate) fn half(&self) -> Option<ReplicaHalf<'_>> {
         let present = self.is_half.then_some(&self.workers);
         Some(ReplicaHalf {
             number: self.number,
@@ -67,13 +67,13 @@ impl Halves {
         })
     }
 
-    pub(super) fn is_waiting(&self) -> bool {
+    pub(crate) fn is_waiting(&self) -> bool {
         self.awaited.is_some()
     }
 
     /// Whether the events so far have quorum. `has_votes`: they have, if the arbiters permit it.
     /// `permission` gives their answer for the half with a number, or `None` if they are silent.
-    pub(super) fn decide(
+    pub(crate) fn decide(
         &mut self,
         has_votes: bool,
         permission: impl FnOnce(u64) -> Option<Permission>,

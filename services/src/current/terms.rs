@@ -28,8 +28,8 @@ pub(crate) struct ReplicaHalf<'a> {
 
 /// The terms of one node.
 #[derive(Debug)]
-pub(super) struct Terms {
-    pub(super) standing: Standing,
+pub(crate) struct Terms {
+    pub(crate) standing: Standing,
     /// The installed ring, once its votes are known.
     ring: Option<RingId>,
     members: Side,
@@ -48,7 +48,7 @@ enum TermTurn {
 }
 
 impl Terms {
-    pub(super) fn new(this: NodeId, arbiters: usize) -> Self {
+    pub(crate) fn new(this: NodeId, arbiters: usize) -> Self {
         Self {
             standing: Standing::new(this, arbiters),
             ring: None,
@@ -59,7 +59,7 @@ impl Terms {
     }
 
     /// Begins the term that is next. `ring`: the installed one, if its votes are known.
-    pub(super) fn follow(
+    pub(crate) fn follow(
         &mut self,
         ring: Option<(RingId, &VoteState)>,
         half: Option<ReplicaHalf<'_>>,
@@ -89,17 +89,17 @@ impl Terms {
         self.standing.begin_term(workers);
     }
 
-    pub(super) fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.count
     }
 
     /// The members of the installed ring. Empty until its votes are known.
-    pub(super) fn members(&self) -> &Side {
+    pub(crate) fn members(&self) -> &Side {
         &self.members
     }
 
     /// Whether the installed ring may work.
-    pub(super) fn ring_permission(&self) -> Permission {
+    pub(crate) fn ring_permission(&self) -> Permission {
         match self.turn {
             TermTurn::Ring if self.ring.is_none() => Permission::Open,
             TermTurn::Ring => self.standing.permission(),
@@ -108,7 +108,7 @@ impl Terms {
     }
 
     /// Whether the application's half with this number may.
-    pub(super) fn half_permission(&self, number: u64) -> Permission {
+    pub(crate) fn half_permission(&self, number: u64) -> Permission {
         match self.turn {
             TermTurn::Permitted { half } if half == Some(number) => self.standing.permission(),
             TermTurn::Ring if self.ring_permission() == Permission::Refused => Permission::Refused,

@@ -1,0 +1,4 @@
+//! Which nodes are current.
+
+pub(crate) mod halves;
+pub(crate) mod terms;
