@@ -10,6 +10,7 @@ pub mod faults;
 pub mod incidents;
 pub mod pacemaker;
 pub mod proxmox;
+mod qdevice;
 pub mod randomised;
 pub mod schedule;
 pub mod sessions;

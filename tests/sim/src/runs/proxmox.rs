@@ -7,7 +7,6 @@ mod cluster;
 mod excuse;
 mod ledger;
 mod process;
-mod qdevice;
 mod replica;
 
 use std::{fmt, time::Duration};

@@ -8,12 +8,12 @@ use super::{
     Load, Round,
     ledger::{Ledger, Outage},
     process::{Process, Surroundings},
-    qdevice::{Condition, Qdevice},
 };
 use crate::{
     faults::{FaultKind, TimedFault},
     history::End,
     rng::Rng,
+    runs::qdevice::{Condition, Qdevice},
     world::World,
 };
 

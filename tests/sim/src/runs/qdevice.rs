@@ -12,13 +12,13 @@ use protocol::Instant;
 use crate::world::World;
 
 /// The clients of all nodes, and what the server knows of them.
-pub(super) struct Qdevice {
+pub(crate) struct Qdevice {
     clients: Vec<Client>,
 }
 
 /// What a node's faults leave of its corosync-qdevice.
 #[derive(Clone, Copy, Eq, PartialEq)]
-pub(super) enum Condition {
+pub(crate) enum Condition {
     Healthy,
     /// It does not reach the server.
     CutOff,
@@ -44,14 +44,14 @@ struct Membership {
 }
 
 impl Qdevice {
-    pub(super) fn new(nodes: usize) -> Self {
+    pub(crate) fn new(nodes: usize) -> Self {
         Self {
             clients: (0..nodes).map(|_| Client::default()).collect(),
         }
     }
 
     /// One turn of a node's client: reads its membership, asks the server, and casts its vote.
-    pub(super) fn step(&mut self, node: usize, condition: Condition, world: &mut World) {
+    pub(crate) fn step(&mut self, node: usize, condition: Condition, world: &mut World) {
         if condition == Condition::Blocked {
             return;
         }
