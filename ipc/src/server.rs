@@ -438,7 +438,7 @@ impl Server {
                 State::Open => {
                     // A client may multicast and exit at once, so its last requests are still read.
                     connection.state = State::HungUp {
-                        bytes_left: crate::shm::server::data_file_bytes(),
+                        bytes_left: connection.channel.close_requests(),
                     };
                     // Work on its zero-copy buffer can be slow, and must not keep the connection
                     // open.

@@ -466,8 +466,8 @@ impl Connection {
         }
     }
 
-    /// Limits the requests that are read from a client that is gone to the size of its ring.
-    /// Without the limit, another process could continue to write there.
+    /// Limits the requests that are read from a client that is gone: see
+    /// [`ClientChannel::close_requests`].
     fn count_last_bytes(&mut self, bytes: usize) -> Result<(), GoneCause> {
         if let State::HungUp { bytes_left } = &mut self.state {
             *bytes_left = bytes_left

@@ -14,7 +14,7 @@ use crate::{
     setup::{HelloReply, Transport},
     shm::{
         RingError, WriteError,
-        server::{Directory, Mapped, ServerControl, ServerRings, ring_paths},
+        server::{Directory, Mapped, ServerControl, ServerRings, data_file_bytes, ring_paths},
     },
     socket::{
         Scratch,
@@ -280,6 +280,16 @@ impl ClientChannel {
         match self {
             Self::Rings(rings) => rings.set_flow_control(value),
             Self::Sockets(sockets) => sockets.set_flow_control(value),
+        }
+    }
+
+    /// The client has hung up, but another process could go on writing to its channel. Returns a limit
+    /// for the bytes that are still read, which covers all that the client has sent.
+    pub(super) fn close_requests(&self) -> usize {
+        match self {
+            Self::Rings(_) => data_file_bytes(),
+            // The client has chosen how much its socket holds.
+            Self::Sockets(sockets) => sockets.refuse_requests().map_or(0, |()| usize::MAX),
         }
     }
 

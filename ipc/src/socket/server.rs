@@ -91,6 +91,11 @@ impl ServerSockets {
         self.requests.as_fd()
     }
 
+    /// No further request can be sent. Those that have been can still be read.
+    pub(crate) fn refuse_requests(&self) -> Result<(), Errno> {
+        net::shutdown(&self.requests, net::Shutdown::Read)
+    }
+
     /// The id of the next datagram, or -1 if it is too short for one. It may come from another
     /// user's process: such a datagram is dropped when it is read.
     pub(crate) fn next_id(&self) -> Option<i32> {

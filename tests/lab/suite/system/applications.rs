@@ -8,6 +8,7 @@ mod control;
 mod evs;
 mod examples;
 mod jobs;
+mod last_words;
 mod lock_promises;
 mod lock_queue;
 mod lookups;
@@ -25,6 +26,7 @@ pub(crate) fn tests() -> Vec<Test> {
         evs::tests(),
         examples::tests(),
         jobs::tests(),
+        last_words::tests(),
         lookups::tests(),
         lock_promises::tests(),
         order::tests(),
