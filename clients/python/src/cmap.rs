@@ -139,12 +139,6 @@ impl ToPython for Value {
     }
 }
 
-impl ToPython for Option<Value> {
-    fn to_python(self, py: Python<'_>) -> PyResult<Py<PyAny>> {
-        self.map_or_else(|| Ok(py.None()), |value| value.to_python(py))
-    }
-}
-
 impl ToPython for Vec<Entry> {
     fn to_python(self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         Ok(

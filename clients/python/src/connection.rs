@@ -10,7 +10,7 @@ use std::{
     },
 };
 
-use corosync_client::{Error, reconnect::Backoff};
+use corosync_client::{CsError, Error, reconnect::Backoff};
 use futures_core::Stream;
 use pyo3::{PyClass, prelude::*};
 use tokio::{select, sync::Semaphore, task::yield_now};
@@ -30,6 +30,8 @@ pub(crate) trait Client: Clone + Send + Sync + 'static {
     fn open(
         instance: Option<String>,
     ) -> impl Future<Output = Result<(Self, Self::Events), Error>> + Send;
+
+    fn try_next(events: &mut Self::Events) -> Result<Option<Self::Event>, Error>;
 }
 
 /// Implements [`Client`] for these modules of `corosync-client`.
@@ -41,6 +43,10 @@ macro_rules! clients {
 
             async fn open(instance: Option<String>) -> Result<(Self, Self::Events), Error> {
                 Self::connect(instance.as_deref()).await
+            }
+
+            fn try_next(events: &mut Self::Events) -> Result<Option<Self::Event>, Error> {
+                events.try_next()
             }
         })*
     };
@@ -67,6 +73,11 @@ impl Connection {
     fn next(&self) -> Call {
         self.0.next()
     }
+
+    /// The same, if the daemon has already sent one.
+    fn try_next(&self) -> Call {
+        self.0.try_next()
+    }
 }
 
 /// Makes an instance of a service's class. `within`: how long opening waits for a daemon that is
@@ -91,6 +102,7 @@ trait Lifecycle: Send + Sync {
     fn open(self: Arc<Self>) -> Call;
     fn close(&self);
     fn next(&self) -> Call;
+    fn try_next(&self) -> Call;
 }
 
 /// Makes the calls of one service.
@@ -128,10 +140,7 @@ impl<C: Client> Calls<C> {
         T: ToPython,
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
-        let session = match &*lock(&self.0.state) {
-            State::Open(session) => Some(Arc::clone(session)),
-            State::New | State::Closed => None,
-        };
+        let session = self.0.session();
         let started = session.map(|session| (act(session.client.clone()), session));
         Call::new(async move {
             let (answer, session) = started.ok_or(Fault::Closed)?;
@@ -177,9 +186,21 @@ impl<C: Client> Lifecycle for Shared<C> {
             }
         })
     }
+
+    fn try_next(&self) -> Call {
+        let session = self.session();
+        Call::new(async move { Ok(session.ok_or(Fault::Closed)?.try_next()?) })
+    }
 }
 
 impl<C: Client> Shared<C> {
+    fn session(&self) -> Option<Arc<Session<C>>> {
+        match &*lock(&self.state) {
+            State::Open(session) => Some(Arc::clone(session)),
+            State::New | State::Closed => None,
+        }
+    }
+
     fn change(&self, state: State<C>) {
         let previous = mem::replace(&mut *lock(&self.state), state);
         if let State::Open(session) = previous {
@@ -207,6 +228,13 @@ impl<C: Client> Session<C> {
         };
         let next = poll_fn(|context| Pin::new(&mut *events).poll_next(context)).await;
         next.unwrap_or(Err(Error::Disconnected))
+    }
+
+    /// A reader that waits could take an event unseen, so that is an error.
+    fn try_next(&self) -> Result<Option<C::Event>, Error> {
+        let busy = |_| Error::Service(CsError::Busy);
+        let mut events = self.events.try_lock().map_err(busy)?;
+        C::try_next(events.as_mut().ok_or(Error::Disconnected)?)
     }
 
     async fn ended(&self) {

@@ -28,6 +28,12 @@ impl ToPython for u32 {
     }
 }
 
+impl<T: ToPython> ToPython for Option<T> {
+    fn to_python(self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        self.map_or_else(|| Ok(py.None()), |value| value.to_python(py))
+    }
+}
+
 impl ToPython for RingId {
     fn to_python(self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         instance!(py, "corosync", "RingId", (self.nodeid, self.seq))

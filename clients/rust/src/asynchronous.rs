@@ -186,6 +186,11 @@ impl<P: Protocol> EventStream<P> {
         }
     }
 
+    /// The next event, if there is one now. The stream still ends with its own error.
+    pub(crate) fn try_next(&mut self) -> Result<Option<P::Event>, Error> {
+        self.core.next_event(Some(Duration::ZERO))
+    }
+
     /// [`Self::poll_next`] as a future.
     pub(crate) async fn next(&mut self) -> Option<Result<P::Event, Error>> {
         std::future::poll_fn(|context| self.poll_next(context)).await

@@ -124,6 +124,18 @@ macro_rules! clients {
             pub async fn next(&mut self) -> Option<Result<$event, crate::Error>> {
                 self.0.next().await
             }
+
+            /// The next event, if the daemon has already sent one. It does not wait.
+            ///
+            /// Unlike a poll of the stream, this does not depend on what the runtime has noticed. So
+            /// after `None`, the program has seen all that the daemon had sent here before an event
+            /// that it has read on another connection.
+            ///
+            /// # Errors
+            /// As [`Client::dispatch`].
+            pub fn try_next(&mut self) -> Result<Option<$event>, crate::Error> {
+                self.0.try_next()
+            }
         }
 
         #[cfg(feature = "async")]

@@ -139,6 +139,13 @@ class Connection(Generic[Event]):
         except StopAsyncIteration:
             raise StopIteration from None
 
+    def try_next(self) -> Call[Event | None]:
+        """The next event if the daemon has already sent one, and otherwise ``None``. It does not wait for one.
+
+        `ErrorCode.BUSY`: a loop over this client waits for its events.
+        """
+        return self._native.try_next()
+
     def dispatch(self, timeout: float | None = None) -> Event | None:
         """Waits on this thread for the next event, for at most ``timeout`` seconds.
 

@@ -2,6 +2,7 @@
 
 use lab::sandbox::Test;
 
+mod acknowledgements;
 mod clients;
 mod cmap;
 mod control;
@@ -20,6 +21,7 @@ mod tutorial;
 
 pub(crate) fn tests() -> Vec<Test> {
     [
+        acknowledgements::tests(),
         clients::tests(),
         cmap::tests(),
         control::tests(),
