@@ -19,7 +19,7 @@ use super::{
     unit::{COROSYNC, PACEMAKER, SBD, Unit},
     uptime,
 };
-use crate::{Failure, local_daemon::Daemon, pacemaker::FencingSettings, say, watchdog};
+use crate::{Failure, local_daemon::Daemon, pacemaker::FencingSettings, program, say, watchdog};
 
 /// For a busy machine, on which sbd and the eviction are late.
 const MARGIN: Duration = Duration::from_secs(30);
@@ -90,9 +90,37 @@ pub(super) fn await_reset() -> Result<(), Failure> {
     }
     let ended = time_of(COROSYNC, "ActiveExit")?;
     if had_pacemaker(ended)? && has_sbd_outlived(ended)? {
-        wait_for_sbd("the daemon", ended, fencing_max())?;
+        let limit = fencing_max();
+        if has_fence_device() {
+            return await_fencing_or_shutdown(ended, limit);
+        }
+        wait_for_sbd("the daemon", ended, limit)?;
     }
     Ok(())
+}
+
+/// The other nodes may write to sbd's disk at any later time, and then take the reset for granted. So
+/// sbd has to run for as long as the resources do. Only a shutdown, which ends those, has the `limit`.
+fn await_fencing_or_shutdown(ended: Duration, limit: Duration) -> Result<(), Failure> {
+    say(&format!(
+        "the daemon has ended while pacemaker was running, so resources may still run: {} keeps \
+         running until this node is fenced or rebooted",
+        SBD.0
+    ));
+    while has_sbd_outlived(ended)? && !(uptime() >= ended + limit && is_shutting_down()) {
+        thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
+}
+
+fn is_shutting_down() -> bool {
+    let state = program::run(&["systemctl", "show", "--value", "-pSystemState"]);
+    state.is_ok_and(|state| state.trim() == "stopping")
+}
+
+/// Any fence device counts: see [`fencing_max`].
+fn has_fence_device() -> bool {
+    FencingSettings::stored().is_none_or(|settings| settings.has_device)
 }
 
 /// Waits while sbd runs, at most until `limit` has passed since `program` has `ended`.

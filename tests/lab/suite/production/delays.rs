@@ -5,8 +5,9 @@
 use std::time::{Duration, Instant};
 
 use lab::{
+    NodeNumber, eventually,
     faults::FaultKind::Kill,
-    production::{Fencing::SbdWithDisk, Setup, Topology::TwoNode, Tuning},
+    production::{Fencing::SbdWithDisk, Setup, Testbed, Topology::TwoNode, Tuning, Violation},
     sandbox::Test,
     system_tests,
 };
@@ -20,7 +21,8 @@ pub(super) fn tests() -> Vec<Test> {
     system_tests![
         [MACHINES] a_stop_after_a_crash_waits_for_a_delayed_reset,
         [MACHINES] a_restart_after_a_crash_waits_for_a_delayed_reset,
-        [MACHINES] a_stop_after_a_crash_ends_in_time_if_nobody_fences,
+        [MACHINES] a_stop_after_a_crash_waits_for_a_reset_that_comes_after_six_minutes,
+        [MACHINES] a_shutdown_after_a_crash_ends_in_time_if_nobody_fences,
     ]
 }
 
@@ -57,34 +59,55 @@ fn is_reset_despite(verb: &str) {
     }
 }
 
+/// The partner does not fence while the cluster is in maintenance mode.
+fn a_stop_after_a_crash_waits_for_a_reset_that_comes_after_six_minutes() {
+    on_testbed(pair(), |testbed| {
+        let victim = testbed.writer().node;
+        let crash = crash_in_maintenance(testbed, victim, "systemctl --no-block stop corosync")?;
+        for minutes in 1..=6 {
+            let time = Duration::from_secs(60 * minutes);
+            testbed.wait("a minute has passed", |_| crash.elapsed() > time)?;
+        }
+        let end = "crm_attribute --name maintenance-mode --delete";
+        testbed.machines.run(3 - victim, end);
+        testbed.wait("the partner writes", |it| it.writer().node != victim)?;
+        assert!(testbed.is_down(victim));
+        Ok(())
+    });
+}
+
 /// The worst case of the wait: the eviction, all delays, and five minutes.
-fn a_stop_after_a_crash_ends_in_time_if_nobody_fences() {
+fn a_shutdown_after_a_crash_ends_in_time_if_nobody_fences() {
     const LIMIT: Duration = Duration::from_secs(10 + 90 + 300);
     on_testbed(pair(), |testbed| {
         testbed.operate(1, CRMSH_DELAYS)?;
-        testbed
-            .machines
-            .run(1, "crm_attribute --name maintenance-mode --update true");
-        testbed.await_condition(2, "crm_mon -1 | grep 'management is DISABLED'")?;
-        testbed.await_condition(1, "grep maintenance-mode /var/lib/pacemaker/cib/cib.xml")?;
-        let crash = Instant::now();
-        testbed.inject(1, &[Kill]);
-        let job = format!("{AWAIT_CRASH}; timeout 500 systemctl stop corosync");
-        let output = testbed.machines.background(1, &job).output();
+        let crash = crash_in_maintenance(testbed, 1, "systemctl --no-block poweroff")?;
+        let is_off = eventually(LIMIT * 2, || {
+            (!testbed.machines.is_running(1)).then_some(())
+        });
         let waited = crash.elapsed();
-        println!("the stop has ended after {waited:.1?}");
-        assert!(
-            output.as_ref().is_ok_and(|it| it.status.success()),
-            "{output:?}"
-        );
-        testbed.await_condition(1, "! systemctl is-active sbd")?;
-        let stopped = crash.elapsed();
-        assert!(
-            stopped.abs_diff(LIMIT) < Duration::from_secs(15),
-            "{stopped:?}"
-        );
+        println!("the shutdown has ended after {waited:.1?}");
+        assert!(is_off.is_some() && waited.abs_diff(LIMIT) < Duration::from_secs(15));
         Ok(())
     });
+}
+
+/// Kills the daemon of a node that nobody will fence, and then runs a command there.
+fn crash_in_maintenance(
+    testbed: &mut Testbed,
+    node: NodeNumber,
+    command: &str,
+) -> Result<Instant, Violation> {
+    let begin = "crm_attribute --name maintenance-mode --update true";
+    testbed.machines.run(node, begin);
+    testbed.await_condition(3 - node, "crm_mon -1 | grep 'management is DISABLED'")?;
+    testbed.await_condition(node, "grep maintenance-mode /var/lib/pacemaker/cib/cib.xml")?;
+    let crash = Instant::now();
+    testbed.inject(node, &[Kill]);
+    testbed
+        .machines
+        .run(node, &format!("{AWAIT_CRASH}; {command}"));
+    Ok(crash)
 }
 
 fn pair() -> Setup {
