@@ -1,4 +1,4 @@
-//! How pmxcfs uses its connections to the daemon.
+//! How the pmxcfs of pve-cluster 9.1.17 uses its connections to the daemon.
 
 use std::time::Duration;
 
@@ -48,15 +48,21 @@ enum Membership {
     Joined(ClientId),
     /// It has asked to leave, and reads on until any change of the group.
     Leaving(ClientId),
-    /// It no longer reads, and will join again on the same connection.
+    /// It no longer reads, and closes the connection before its next join.
     Left(ClientId),
+    /// The daemon was busy, so it repeats the join.
+    Refused(ClientId),
 }
 
 impl Membership {
     fn client(self) -> Option<ClientId> {
         match self {
             Self::Closed => None,
-            Self::Joining(it) | Self::Joined(it) | Self::Leaving(it) | Self::Left(it) => Some(it),
+            Self::Joining(it)
+            | Self::Joined(it)
+            | Self::Leaving(it)
+            | Self::Left(it)
+            | Self::Refused(it) => Some(it),
         }
     }
 }
@@ -97,13 +103,16 @@ impl Process {
                 );
             }
         }
-        if matches!(self.group, Membership::Closed | Membership::Left(_)) && self.group_due <= now {
-            self.group_due = now + RECONNECT;
-            self.replica.reset();
-            let client = self.group.client();
-            if let Some(client) = client.or_else(|| world.open(self.node, Service::Cpg, self.pid)) {
-                self.join(client, world);
+        match self.group {
+            Membership::Refused(client) => self.join(client, world),
+            Membership::Closed | Membership::Left(_) if self.group_due <= now => {
+                self.group_due = now + RECONNECT;
+                self.close_group(world);
+                if let Some(client) = world.open(self.node, Service::Cpg, self.pid) {
+                    self.join(client, world);
+                }
             }
+            _ => {}
         }
     }
 
@@ -144,9 +153,7 @@ impl Process {
                     self.group = Membership::Joined(client);
                 }
                 Some(Reply::Cpg(cpg::Reply::Join(CsError::TryAgain))) => {
-                    // It sleeps, and repeats the call.
-                    self.group = Membership::Left(client);
-                    self.group_due = world.now();
+                    self.group = Membership::Refused(client);
                 }
                 _ => self.close_group(world),
             }
