@@ -315,6 +315,32 @@ mutants! {
     RingNeedsNoRecord,
     /// A group of pmxcfs that is a half needs only the arbiters' vote for its ring.
     GroupNeedsNoRecord,
+    /// The vote of corosync-qdevice counts on every node, as with corosync.
+    OutdatedNodeTakesVote,
+    /// The nodes of an intact record need only be in the ring, and not in the group.
+    RecordNeedsNoGroup,
+    /// A member's record counts before it is on its disk.
+    UnstoredRecordCounts,
+    /// A node without a lease stays current when it merges with nodes that may have had a turn.
+    MergeWithoutLeaseStaysCurrent,
+    /// A node stays current when the last writes of the other half survive a merge.
+    LosingHalfStaysCurrent,
+    /// A node trusts its own record although a member has worked without it.
+    ForcedGroupOutdatesNobody,
+    /// A node stays current while the group works without its pmxcfs.
+    AbsentCopyStaysCurrent,
+    /// A node stays current although it has lost both its lease and the vote of corosync-qdevice.
+    CurrentWithoutVote,
+    /// The vote of corosync-qdevice counts as kept across a ring for which it has not voted.
+    UnansweredRingKeepsVote,
+    /// A gap in that vote is forgotten as soon as the vote returns.
+    RegainedVoteIsKept,
+    /// An outdated pmxcfs that was alone before the device had voted gets the quorum of the next group.
+    UndecidedGroupGetsQuorum,
+    /// Under diskless sbd, both halves may regain quorum through corosync-qdevice.
+    EvictedHalfTakesVote,
+    /// Under diskless sbd, not even the half that has gone on alone regains it.
+    SurvivorRefusesVote,
     /// A node is current as soon as its pmxcfs has joined the group.
     CurrentBeforeUpdate,
     /// A node is current before it has stored the last reservation of fencing tokens.

@@ -12,7 +12,8 @@
 //! disjoint rings.
 //!
 //! [`Daemons`] is a second model of the same code, with fewer steps and every input. [`Leases`] is a
-//! model of the arbiters' grants, [`Records`] one of their records, and [`Views`] one of the quorum lease.
+//! model of the arbiters' grants, [`Records`] one of their records, [`Qdevice`] one of the records that
+//! nodes keep with corosync-qdevice, and [`Views`] one of the quorum lease.
 //!
 //! Not covered: what is outside the promise (`docs/reference/guarantees.md`).
 
@@ -21,18 +22,22 @@ mod cluster;
 mod daemons;
 mod machines;
 mod menus;
+mod qdevice;
 mod records;
 #[cfg(test)]
 mod searches;
 mod views;
 
+use std::{fmt::Debug, hash::Hash};
+
 use protocol::mutant::{self, Mutant};
-use stateright::{Checker, HasDiscoveries, Model};
+use stateright::{Checker, Expectation, HasDiscoveries, Model, Property};
 
 pub use self::{
     arbiter::Leases,
     cluster::Cluster,
     daemons::{Coverage, Daemons},
+    qdevice::{Algorithm, Qdevice},
     records::Records,
     views::Views,
 };
@@ -76,6 +81,36 @@ pub fn check(mut cluster: Cluster) -> Outcome {
             format!("{property}: broken after {}", steps.join("; "))
         });
     Outcome { states, violation }
+}
+
+/// Explores all states breadth first, or stops at the first violation. A situation that must sometimes
+/// occur is a violation if it does not.
+fn search<M>(model: M) -> Outcome
+where
+    M: Model + Send + Sync + 'static,
+    M::State: Clone + Hash + PartialEq + Send + Sync,
+    M::Action: Clone + Debug + PartialEq,
+{
+    let done = model
+        .checker()
+        .threads(2)
+        .finish_when(HasDiscoveries::AnyFailures)
+        .spawn_bfs()
+        .join();
+    let judge = |property: Property<M>| {
+        let name = property.name;
+        match (property.expectation, done.discovery(name)) {
+            (Expectation::Always, Some(path)) => {
+                Some(format!("{name}: broken after {:?}", path.into_actions()))
+            }
+            (Expectation::Sometimes, None) => Some(format!("{name}: never reached")),
+            _ => None,
+        }
+    };
+    Outcome {
+        states: done.unique_state_count(),
+        violation: done.model().properties().into_iter().find_map(judge),
+    }
 }
 
 /// The rule that is broken in this thread.

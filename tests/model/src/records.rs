@@ -17,7 +17,7 @@ use protocol::{
     arbiter::{Epoch, Permission, Record, RecordRequest, Side, Standing},
     mutant::{self, Mutant},
 };
-use stateright::{Checker, Expectation, HasDiscoveries, Model, Property};
+use stateright::{Model, Property};
 
 use crate::Outcome;
 
@@ -129,29 +129,10 @@ impl Records {
     /// Explores all states, or stops at the first violation. A rule that is broken in this thread
     /// is broken in the search, too.
     pub fn check(self) -> Outcome {
-        let search = Search {
+        crate::search(Search {
             bounds: self,
             mutant: crate::broken_rule(),
-        };
-        let checker = search.checker().threads(2);
-        let done = checker
-            .finish_when(HasDiscoveries::AnyFailures)
-            .spawn_bfs()
-            .join();
-        let judge = |property: Property<Search>| {
-            let name = property.name;
-            match (property.expectation, done.discovery(name)) {
-                (Expectation::Always, Some(path)) => {
-                    Some(format!("{name}: broken after {:?}", path.into_actions()))
-                }
-                (Expectation::Sometimes, None) => Some(format!("{name}: never reached")),
-                _ => None,
-            }
-        };
-        Outcome {
-            states: done.unique_state_count(),
-            violation: done.model().properties().into_iter().find_map(judge),
-        }
+        })
     }
 
     fn node_count(&self) -> usize {

@@ -7,13 +7,16 @@ use super::*;
 /// Checks the cluster with as many changes as the run allows: in the short run, the full one and
 /// the deep one.
 fn holds(cluster: impl Fn(u8) -> Cluster, changes: [u8; 3]) {
-    let size = ["FULL", "DEEP"]
-        .iter()
-        .rposition(|name| std::env::var_os(name).is_some())
-        .map_or(0, |index| index + 1);
-    let Outcome { states, violation } = check(cluster(changes[size]));
+    let Outcome { states, violation } = check(cluster(changes[size()]));
     println!("{states} states");
     assert_eq!(violation, None);
+}
+
+fn size() -> usize {
+    ["FULL", "DEEP"]
+        .iter()
+        .rposition(|name| std::env::var_os(name).is_some())
+        .map_or(0, |index| index + 1)
 }
 
 #[test]
@@ -246,6 +249,36 @@ fn three_records_of_a_pair() {
 #[test]
 fn the_record_of_four_nodes() {
     records_hold(Records::FOUR, 1, &[(3, u8::from(is_full()))]);
+}
+
+/// `events`: for the short run, the full one and the deep one.
+fn qdevice_holds(
+    partitions: &'static [&'static [u32]],
+    opening: &'static [&'static [u32]],
+    events: [u8; 3],
+) {
+    for algorithm in [Algorithm::Ffsplit, Algorithm::Lms] {
+        let bounds = Qdevice {
+            partitions,
+            opening,
+            algorithm,
+            events: events[size()],
+        };
+        let Outcome { states, violation } = bounds.check();
+        println!("{states} states");
+        assert_eq!(violation, None, "{bounds:?}");
+    }
+}
+
+#[test]
+fn a_pair_with_corosync_qdevice() {
+    qdevice_holds(Records::PAIR, &[], [4, 6, 7]);
+}
+
+#[test]
+fn four_nodes_with_corosync_qdevice() {
+    qdevice_holds(Records::FOUR, &[&[1, 2], &[3, 4]], [1, 2, 3]);
+    qdevice_holds(Records::FOUR, &[], [2, 3, 4]);
 }
 
 #[test]
