@@ -206,6 +206,8 @@ causes! {
         Stopped "stopped" => "corosync-qdevice was stopped on this node"
         Silent "silent" => "corosync-qdevice on this node is not responding"
         NoVote "no_vote" => "it votes for other nodes, or corosync-qdevice cannot reach it"
+        Outdated "outdated" => "its vote does not count, because absent nodes may have changed /etc/pve"
+        Evicted "evicted" => "its vote does not count, because absent nodes may be fencing this one"
     }
 }
 

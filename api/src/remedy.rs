@@ -159,6 +159,8 @@ remedies! {
     /// The same with corosync's tool. It continues the text of [`Self::ForceQuorum`].
     LowerExpectedVotes "lower_expected_votes" { votes: u32 } =>
         "or `corosync-quorumtool -e {votes}`"
+    /// The same with the tool of Proxmox VE, where a node waits for one that may have written since.
+    ForceOnProxmox "force_on_proxmox" { votes: u32 } => "or `pvecm expected {votes}`"
     /// Half of the nodes have quorum, but grant no locks because the other half may do so.
     ForceLocks "force_locks" =>
         "if all absent machines are certainly powered off, run `corosyncctl quorum force`"

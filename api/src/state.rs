@@ -9,7 +9,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    cause::{ArbiterLoss, PeerLoss, QuorumCause, RejectCause},
+    cause::{ArbiterLoss, DeviceLoss, PeerLoss, QuorumCause, RejectCause},
     history::Event,
     host::Host,
     ring_id::RingId,
@@ -93,6 +93,11 @@ impl NodeState {
     /// The arbiters that the quorum device consists of.
     pub fn arbiters(&self) -> &[Arbiter] {
         self.device().map_or(&[], |device| &device.arbiters)
+    }
+
+    /// What it has recorded, on Proxmox VE with corosync-qdevice.
+    pub fn last_group(&self) -> Option<&LastGroup> {
+        self.device()?.last_group.as_ref()
     }
 
     /// All links, each with the node that it leads to.
@@ -267,8 +272,8 @@ pub struct Quorum {
     /// Why the votes of this node's file are not active, and what to do.
     pub obstacle: Option<String>,
     /// The Unix time at which this node last had quorum and all changes so far: on Proxmox VE, with a
-    /// synchronised pmxcfs. It may lack later ones. `None` while it has them, without arbiters, and
-    /// if its history does not show that time.
+    /// synchronised pmxcfs. It may lack later ones. `None` while it has them, where no record of
+    /// current nodes is kept, and if its history does not show that time.
     pub behind_since_ms: Option<u64>,
     /// The options of the `quorum` section that are active.
     pub options: Vec<QuorumOption>,
@@ -324,11 +329,27 @@ pub struct Device {
     pub is_alive: bool,
     /// It votes for this node.
     pub casts_vote: bool,
+    /// Why it does not, although corosync-qdevice has its server's vote.
+    pub withheld: Option<DeviceLoss>,
+    /// What this node has recorded, on Proxmox VE with corosync-qdevice.
+    pub last_group: Option<LastGroup>,
     /// Its vote alone gives quorum.
     pub master_wins: bool,
     /// The arbiters that the device consists of. Empty with corosync-qdevice. `is_alive` then means
     /// that most of them answer.
     pub arbiters: Vec<Arbiter>,
+}
+
+/// The last group with quorum in which a node's pmxcfs had all changes.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default)]
+pub struct LastGroup {
+    /// Its nodes. Empty if the node has recorded none, or knows that others have written since.
+    pub nodes: Vec<u32>,
+    /// It is in the node's state directory.
+    pub is_stored: bool,
+    /// The node could take over if the others failed now.
+    pub is_current: bool,
 }
 
 /// An arbiter, as the reporting node sees it.

@@ -53,8 +53,8 @@ pub(crate) struct Observer {
     /// Disconnections since the last one that was logged.
     cut_offs_suppressed: u64,
     pauses: Throttle<std::time::Instant>,
-    /// Only with arbiters can a node be outdated.
-    has_arbiters: bool,
+    /// Only with a quorum device can a node be outdated.
+    has_device: bool,
     /// What the history thread has found, until the loop takes it.
     up_to_date_ms: Option<u64>,
 }
@@ -136,7 +136,7 @@ impl Observer {
             cut_offs_suppressed: 0,
             pauses: Throttle::default(),
             cut_offs: Throttle::default(),
-            has_arbiters: !config.executive.arbiters.arbiters.is_empty(),
+            has_device: config.executive.quorum.iter().any(|it| it.device.is_some()),
             up_to_date_ms: None,
         })
     }
@@ -145,7 +145,7 @@ impl Observer {
     /// sockets are bound: they prove that no other daemon is running.
     pub(crate) fn begin(&self) -> HistoryWriter {
         self.writer.begin();
-        if self.has_arbiters {
+        if self.has_device {
             self.writer.find_up_to_date();
         }
         self.writer.clone()

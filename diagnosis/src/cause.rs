@@ -140,6 +140,8 @@ causes! {
     DeviceClient "device_client" => Device
     /// corosync-qdevice runs, and casts no vote.
     DeviceNoVote "device_no_vote" => Device
+    /// A node does not count the vote of corosync-qdevice, because the other half may have worked.
+    VoteWithheld "vote_withheld" => Device
     /// A member lacks changes of the others, so the arbiters would not let it take over.
     NotCurrent "not_current" => Other
     /// An arbiter has lost its record, and the nodes have restored it.
@@ -162,7 +164,7 @@ causes! {
     BothMayHaveQuorum "both_may_have_quorum" => Other
     /// A member's vote does not count.
     WithoutVote "without_vote" => Other
-    /// With corosync-qdevice, the halves of a Proxmox cluster can write in turn.
+    /// With corosync-qdevice and the original corosync, the halves of a Proxmox cluster can write in turn.
     QuorumInTurn "quorum_in_turn" => Setup
     /// A node of a pair can gain quorum alone when it starts.
     NoWaitForAll "no_wait_for_all" => Setup

@@ -2,6 +2,7 @@
 
 mod arbiters;
 mod config;
+mod current;
 mod format;
 mod found;
 mod host;
@@ -33,6 +34,7 @@ pub(crate) fn all(
     ring::check(timeline, &ongoing, &mut found);
     quorum::check(timeline, incidents, &ongoing, &mut found);
     arbiters::check(timeline, &mut found);
+    current::check(timeline, &mut found);
     pacemaker::check(timeline.facts, &mut found);
     config::check(timeline, &mut found);
     format::check(timeline.facts, &mut found);

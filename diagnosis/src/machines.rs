@@ -132,6 +132,7 @@ const fn network_cause(own: &LocalLink) -> Cause {
 const fn device_cause(loss: DeviceLoss) -> Cause {
     match loss {
         DeviceLoss::NoVote => Cause::DeviceNoVote,
+        DeviceLoss::Outdated | DeviceLoss::Evicted => Cause::VoteWithheld,
         _ => Cause::DeviceClient,
     }
 }
@@ -432,6 +433,13 @@ fn qdevice_loss(state: &NodeState) -> Option<DeviceLoss> {
         Some(DeviceLoss::Stopped)
     } else if !device.is_alive {
         Some(DeviceLoss::Silent)
+    } else if device.withheld.is_some() {
+        // With quorum, the check of the current nodes reports that.
+        if state.view.is_quorate {
+            None
+        } else {
+            device.withheld
+        }
     } else if has_answered && !device.casts_vote && !device.master_wins {
         Some(DeviceLoss::NoVote)
     } else {

@@ -31,6 +31,7 @@ use self::{fencing::Fencing, pmxcfs::Pmxcfs};
 use crate::{
     cfg::Cfg,
     cpg::Cpg,
+    current::Current,
     node::{
         dependents::Dependents,
         outbox::Outbox,
@@ -40,7 +41,7 @@ use crate::{
         view::QuorumView,
     },
     quorum::Quorum,
-    votequorum::{Replica, VoteExchange, Votequorum},
+    votequorum::{VoteExchange, Votequorum},
 };
 
 /// The groups whose names begin like this need the right to manage, because their members change
@@ -72,6 +73,7 @@ pub(crate) struct NodeFacts<'a> {
     pub(crate) barrier: &'a Barrier,
     pub(crate) cfg: &'a Cfg,
     pub(crate) cpg: &'a Cpg,
+    pub(crate) current: &'a mut Current,
     /// Mutable only for [`Quorum::overrule`].
     pub(crate) quorum: &'a mut Quorum,
     pub(crate) votequorum: Option<&'a Votequorum>,
@@ -155,8 +157,12 @@ impl Applications {
         self.pmxcfs.follow(step, node, out);
     }
 
-    /// Starts a sync, and returns this node's parts of it.
-    pub(crate) fn begin_sync(&mut self, node: &NodeFacts<'_>) -> Vec<(SyncService, Bytes)> {
+    /// Starts the sync of a ring of these members, and returns this node's parts of it.
+    pub(crate) fn begin_sync(
+        &mut self,
+        members: &[Member],
+        node: &mut NodeFacts<'_>,
+    ) -> Vec<(SyncService, Bytes)> {
         // Without a quorum provider, there is no quorum to apply the rules to.
         let Some(votequorum) = node.votequorum else {
             return Vec::new();
@@ -166,7 +172,9 @@ impl Applications {
         let standing = self.fencing.begin_sync(node, is_quorate.then_some(side));
         // Counts are enough, because the survivors are a subset of the last view.
         let is_intact = side.len() == votequorum.view(node.now).view.members.len();
-        let host = self.pmxcfs.begin_sync(is_intact);
+        let support = votequorum.support(node.now);
+        node.current.begin_sync(side.len() < members.len(), support);
+        let host = self.pmxcfs.begin_sync(is_intact, node.current, support);
         let mut parts = Vec::from_iter(standing.map(|part| (SyncService::SelfFencing, part)));
         parts.extend(host.map(|part| (SyncService::Pmxcfs, part)));
         parts
@@ -174,11 +182,17 @@ impl Applications {
 
     /// Takes a member's part of the sync. Returns the members that it shows to be evicted. They must
     /// exit, and the sync must not complete with them.
-    pub(crate) fn stage(&mut self, kind: SyncService, sender: NodeId, data: &[u8]) -> Vec<NodeId> {
+    pub(crate) fn stage(
+        &mut self,
+        kind: SyncService,
+        sender: NodeId,
+        data: &[u8],
+        current: &mut Current,
+    ) -> Vec<NodeId> {
         if kind == SyncService::SelfFencing {
             return self.fencing.stage(sender, data);
         }
-        self.pmxcfs.stage(sender, data);
+        self.pmxcfs.stage(sender, data, current);
         Vec::new()
     }
 
@@ -192,10 +206,10 @@ impl Applications {
     pub(crate) fn begin_view(
         &mut self,
         completion: &Completion,
-        node: &NodeFacts<'_>,
+        node: &mut NodeFacts<'_>,
         out: &mut Outbox,
     ) -> ViewDecision {
-        self.pmxcfs.judge_last_writes(completion, node.votes());
+        self.pmxcfs.judge_last_writes(completion, node);
         self.fencing
             .begin_view(&completion.members, node, &mut out.outlets)
     }
@@ -215,9 +229,16 @@ impl Applications {
         state.fencing = self.fencing.mode();
     }
 
-    /// The copy of an application's data on this node. Without one, the node lacks nothing.
-    pub(crate) fn replica(&self) -> Replica<'_> {
-        self.pmxcfs.replica()
+    /// Whether the copy of an application's data on this node has all that was stored so far, and takes
+    /// part in the work. Without one, the node lacks nothing.
+    pub(crate) fn is_caught_up(&self) -> bool {
+        self.pmxcfs.is_caught_up()
+    }
+
+    /// Whether the other half may be waiting for this node's reset. corosync-qdevice does not know
+    /// that, so its vote must not count.
+    pub(crate) fn may_be_evicted(&self) -> bool {
+        self.fencing.may_be_evicted()
     }
 
     /// When the rules need a [`Step::Watch`].

@@ -12,7 +12,7 @@
 //! | routes deliveries and requests to the services | `dispatch` |
 //! | what the daemon does for particular programs | `applications` |
 //! | the services | `admin`, `cfg`, `change`, `cmap`, `cpg`, `evs`, `quorum`, `sessions`, `votequorum` |
-//! | what all services share | `node`, [`event`], [`text`] |
+//! | what all services share | `current`, `node`, [`event`], [`text`] |
 
 #![forbid(unsafe_code)]
 

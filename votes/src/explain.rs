@@ -220,10 +220,15 @@ pub fn lost_tie(state: &VoteState) -> Option<String> {
 
 /// The commands that give the members quorum at once.
 pub fn how_to_force(state: &VoteState) -> String {
+    force_or(state, |votes| Remedy::LowerExpectedVotes { votes })
+}
+
+/// The same with the tool of Proxmox VE.
+pub fn how_to_force_on_proxmox(state: &VoteState) -> String {
+    force_or(state, |votes| Remedy::ForceOnProxmox { votes })
+}
+
+fn force_or(state: &VoteState, lower_expected: impl Fn(u32) -> Remedy) -> String {
     let votes = overrides::expected_min(&state.tally()).unwrap_or(1);
-    format!(
-        "{} {}",
-        Remedy::ForceQuorum,
-        Remedy::LowerExpectedVotes { votes }
-    )
+    format!("{} {}", Remedy::ForceQuorum, lower_expected(votes))
 }

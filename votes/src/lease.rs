@@ -275,6 +275,14 @@ impl QuorumLease {
         None
     }
 
+    /// Whether the lease is valid, and counts from this `time` or a later one.
+    pub fn is_renewed_since(&self, now: Instant, time: Instant) -> bool {
+        self.is_valid(now)
+            && self
+                .poll_timeout()
+                .is_none_or(|end| end >= time + self.length)
+    }
+
     /// When the lease expires, unless it is renewed before.
     pub fn poll_timeout(&self) -> Option<Instant> {
         match self.lease {

@@ -301,6 +301,18 @@ impl VoterSet {
         self.total() + self.rules.device_votes + self.rules.extra_votes
     }
 
+    /// Whether the device could give quorum to either of two partitions without a common node. An odd
+    /// number of nodes and a device with one vote have no such halves.
+    pub fn has_halves(&self) -> bool {
+        let Rules {
+            device_votes,
+            master_wins,
+            ..
+        } = self.rules;
+        let needed = (self.expected() / 2 + 1).saturating_sub(device_votes);
+        device_votes > 0 && (master_wins || needed <= self.total() / 2)
+    }
+
     /// The node whose half keeps quorum after an even split. `None` if there is no tie-breaker, or
     /// none of its candidates has votes.
     pub fn tie_breaker_node(&self) -> Option<u32> {

@@ -74,16 +74,15 @@ pub(super) fn check(timeline: &Timeline<'_>, found: &mut Found) {
     qdevice(timeline, found);
 }
 
-/// corosync-qnetd does not know which half has written last.
+/// Neither corosync-qnetd nor the original corosync knows which half has written last.
 fn qdevice(timeline: &Timeline<'_>, found: &mut Found) {
-    let device = timeline.local.device();
-    let has_qdevice = device.is_some_and(|it| it.votes > 0 && it.arbiters.is_empty());
-    if has_qdevice && timeline.facts.original.is_none() {
-        let text = "with a QDevice, the halves of the cluster can have quorum in turn, and the writes \
-                    of one to /etc/pve are then lost; an arbiter prevents that";
+    let has_qdevice = timeline.local.device().is_some_and(|it| it.votes > 0);
+    if has_qdevice && timeline.facts.original.is_some() {
+        let text = "with a QDevice, the original corosync lets the halves of the cluster have quorum in \
+                    turn, and the writes of one to /etc/pve are then lost";
         found
             .add(Note, Cause::QuorumInTurn, [], text)
-            .check(guide("Replace a QDevice by an arbiter", "proxmox"));
+            .check(guide("Use a QDevice", "proxmox"));
     }
 }
 

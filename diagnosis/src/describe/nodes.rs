@@ -136,8 +136,13 @@ fn device(
     problem: &mut Problem,
 ) {
     let does = group.tense("does", "did");
-    problem.text = format!("the quorum device {does} not vote for {who}: corosync-qdevice ");
-    problem.text += match loss {
+    let mut withheld = |cause| {
+        problem.text = format!("the vote of corosync-qdevice {does} not count on {who}: {cause}");
+        problem.check_there("see `corosyncctl quorum explain`");
+    };
+    let state = match loss {
+        DeviceLoss::Outdated => return withheld("absent nodes may have changed /etc/pve"),
+        DeviceLoss::Evicted => return withheld("absent nodes may have counted on a reset by sbd"),
         // A daemon cannot tell a program that has just started from one that does not run.
         DeviceLoss::Stopped => group.tense(
             "is not running there, or has not registered yet",
@@ -152,6 +157,7 @@ fn device(
             "was registered, but did not poll",
         ),
     };
+    problem.text = format!("the quorum device {does} not vote for {who}: corosync-qdevice {state}");
     let mut check =
         "`journalctl -u corosync-qdevice` shows whether it reaches corosync-qnetd".to_owned();
     if loss == DeviceLoss::NoVote && timeline.local.view.members.len() < timeline.local.nodes.len()

@@ -3,7 +3,7 @@
 use api::{Arbiter, ArbiterStatus, Device};
 
 use super::*;
-use crate::Severity::{Note, Warning};
+use crate::Severity::Warning;
 
 /// A pair whose device has a vote, and consists of these arbiters.
 fn pair(arbiters: &[Arbiter]) -> Cluster {
@@ -65,17 +65,24 @@ fn a_lost_record_is_reported_if_only_another_node_has_seen_it() {
 }
 
 #[test]
-fn a_qdevice_is_worth_a_note_only_on_proxmox() {
-    let on_proxmox = |mut cluster: Cluster| {
-        let mut facts = cluster.facts(1);
-        facts.proxmox = Some(crate::Proxmox::default());
-        let mut findings = brief(&facts);
-        findings.retain(|(cause, ..)| *cause != Cause::ProxmoxFile);
-        findings
-    };
-    assert_eq!(pair(&[]).findings(), []);
-    assert_eq!(on_proxmox(pair(&[])), [(Cause::QuorumInTurn, Note, vec![])]);
-    assert_eq!(on_proxmox(pair(&[arbiter(&[1, 2])])), []);
+fn with_a_qdevice_a_member_could_not_take_over_until_all_have_stored_the_record() {
+    let mut cluster = pair(&[]);
+    for node in 1..=2 {
+        let quorum = cluster.on(node).quorum.as_mut().unwrap();
+        let device = quorum.device.as_mut().unwrap();
+        device.casts_vote = node == 1;
+        device.withheld = (node == 2).then_some(api::DeviceLoss::Outdated);
+        device.last_group = Some(api::LastGroup {
+            nodes: vec![1, 2],
+            is_stored: node == 2,
+            is_current: node == 1,
+        });
+    }
+    assert_eq!(cluster.findings(), [(Cause::NotCurrent, Warning, vec![2])]);
+    assert_eq!(
+        cluster.diagnose().findings[0].problem.evidence,
+        ["node 1 has yet to write that record to its state directory: check its disk"]
+    );
 }
 
 #[test]

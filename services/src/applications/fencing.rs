@@ -8,6 +8,7 @@
 //! | a ring without the majority first; the ring does this for every client | this node was evicted | The controller acts on the others' loss with quorum. | Debian 12 | `EvictedMergesAtOnce` |
 //! | the merge waits until that ring's events are read | the same | The controller erases the others' promotion scores. | Debian 12 | `RejoinBeforeRead` |
 //! | a node that the others wait for exits: see [`evictions`] | diskless sbd, an eviction | Its return ends sbd's countdown, but not the others' wait. | Debian 12 | `EvictedNodeRejoins` |
+//! | the vote of corosync-qdevice does not count: see [`Fencing::watch_vote`] | diskless sbd; neither lease nor vote | A turn ends sbd's countdown, but not the other half's wait. | Debian 12 | `EvictedHalfTakesVote`, `SurvivorRefusesVote` |
 //! | sbd gets no sign of life, and a view without quorum is an exit | diskless sbd; the view is late, after a pause or a second failure | The countdown starts too late, and ends after that wait. | Debian 12 | `SbdReassuredAfterPause` |
 //! | the fencer's messages wait: see [`FENCER_DELAY`] | diskless sbd, an eviction | With 5 s and 10 s, the wait ends before the reset. | Debian 12 | `FencerNotDelayed` |
 //! | a returning quorum waits for stragglers | the same | After a dead switch, the last ports' nodes are reset. | Debian 12 | `StragglersEvicted` |
@@ -32,6 +33,7 @@ use self::{
 };
 use super::{HostFact, NodeFacts, Step, ViewDecision};
 use crate::{
+    current::Keeper,
     node::{
         outbox::Outbox,
         outlet::{Hold, Outlets, Release},
@@ -79,6 +81,8 @@ pub(super) struct Fencing {
     fencer_waits_until: Option<Instant>,
     /// See [`Self::is_silent`].
     silent_until: Option<Instant>,
+    /// See [`Self::watch_vote`].
+    may_be_evicted: bool,
 }
 
 /// A time in which this daemon did not run.
@@ -101,6 +105,7 @@ impl Fencing {
             deadline: ViewDeadline::default(),
             fencer_waits_until: None,
             silent_until: None,
+            may_be_evicted: false,
         }
     }
 
@@ -120,6 +125,7 @@ impl Fencing {
                 self.watch_clients(node);
                 self.end_waits(node, out);
                 self.watch_ring(ring, node);
+                self.watch_vote(node);
             }
             _ => {}
         }
@@ -174,6 +180,32 @@ impl Fencing {
 
 /// Evictions.
 impl Fencing {
+    /// Once this node has neither its lease nor the vote of corosync-qdevice, the other half may have
+    /// both, and wait for its reset. If the vote then came back, it would end sbd's countdown, but not
+    /// that wait. So only a merge gives this node quorum again, and the sync shows an eviction then.
+    ///
+    /// One of two halves can safely be exempt, and that is the one which has gone on alone. It would
+    /// otherwise be reset whenever corosync-qnetd restarts.
+    fn watch_vote(&mut self, node: &NodeFacts<'_>) {
+        if mutant!(EvictedHalfTakesVote) {
+            return;
+        }
+        let Some(votequorum) = node.votequorum else {
+            return;
+        };
+        let support = votequorum.support(node.now);
+        let members = votequorum.votes().node().members().iter();
+        self.may_be_evicted = support.keeper == Keeper::Nodes
+            && !support.has_lease
+            && (self.may_be_evicted || !support.vote.is_kept())
+            && self.relies_on_reset()
+            && !self.evictions.is_remainder(members.map(|it| it.node));
+    }
+
+    pub(super) fn may_be_evicted(&self) -> bool {
+        self.may_be_evicted
+    }
+
     /// This node's part of a sync, if it relies on diskless sbd. `quorate_side`: the members that
     /// have stayed with it, if they still have quorum.
     pub(super) fn begin_sync(

@@ -7,7 +7,7 @@
 //! | rule | without it |
 //! |---|---|
 //! | It has quorum only while the nodes in its group have. | An outdated pmxcfs writes alone, on the vote of a daemon whose pmxcfs is away. |
-//! | A group that is one of two [`halves`] waits for the arbiters' record. | The halves write in turn, and only the writes of one survive. |
+//! | A group that is one of two halves needs a [current](crate::current) node. | The halves write in turn, and only the writes of one survive. |
 //! | Nodes that join the ring do not take that quorum away. | When their return ends a force, the only pmxcfs with the latest writes leaves, and they go on without it. |
 //! | A group that has lost quorum waits for its [`leavers`]. | After a restart, the first to return go on without the last write of the others. |
 //! | It reads each write with the quorum that the write had: see [`feed`]. | One member acknowledges a write that the others discard. |
@@ -31,7 +31,7 @@ use bytes::Bytes;
 use ipc::message::{ClientId, cpg::Request};
 use protocol::{
     Instant, NodeId,
-    arbiter::Side,
+    arbiter::{Permission, Side},
     mutant,
     ring::{Assurance, Class, Guarantee},
 };
@@ -46,7 +46,7 @@ use self::{
 use super::{HostFact, NodeFacts, Step};
 use crate::{
     cpg::Cpg,
-    current::halves::Halves,
+    current::{Current, Keeper, QuorumSupport},
     node::{
         codec,
         effect::DisconnectCause,
@@ -54,7 +54,7 @@ use crate::{
         outlet::Release,
         sync::Completion,
     },
-    votequorum::{Replica, VoteExchange, VoteOutcome},
+    votequorum::{VoteExchange, VoteOutcome, Votequorum},
 };
 
 /// The process group in which the files are replicated. The name includes its terminating zero.
@@ -76,7 +76,10 @@ pub(super) struct Pmxcfs {
     /// Whether the group had enough votes at the last count.
     outcome: VoteOutcome,
     leavers: Leavers,
-    halves: Halves,
+    /// The group may have quorum only with the vote of the quorum device.
+    needs_device: bool,
+    /// Events wait because of [`Self::lacks_own_vote`].
+    is_in_doubt: bool,
     /// Whether the local pmxcfs has the database of its group, and that group has quorum.
     is_caught_up: bool,
     /// Whether this node and another one of the group could be cut off together as a minority.
@@ -102,7 +105,8 @@ impl Pmxcfs {
             prior_writers: BTreeSet::new(),
             outcome: VoteOutcome::TooFew,
             leavers: Leavers::default(),
-            halves: Halves::default(),
+            needs_device: false,
+            is_in_doubt: false,
             is_caught_up: false,
             has_weak_partner: false,
             denies_last_writes: false,
@@ -129,7 +133,7 @@ impl Pmxcfs {
                 }
             }
             Step::Message(sender, message) => {
-                self.handle_message(sender, message);
+                self.handle_message(sender, message, node.current);
                 self.follow(Step::Votes, node, out);
             }
             Step::Votes => {
@@ -148,18 +152,23 @@ impl Pmxcfs {
         &self.awaited
     }
 
-    /// The local database, for the arbiters.
-    pub(super) fn replica(&self) -> Replica<'_> {
-        let is_host = self.hosts.contains(&self.node.get());
-        Replica {
-            is_caught_up: !is_host || self.is_caught_up && !self.feeds.is_empty(),
-            half: self.halves.half(),
-        }
+    /// Whether the local database has all writes so far, if there is one.
+    pub(super) fn is_caught_up(&self) -> bool {
+        !self.is_host() || self.is_caught_up && !self.feeds.is_empty()
+    }
+
+    fn is_host(&self) -> bool {
+        self.hosts.contains(&self.node.get())
     }
 
     /// Starts a sync. Returns this node's report, if it is a Proxmox host. `is_intact`: all members
     /// of the last view have stayed together.
-    pub(super) fn begin_sync(&mut self, is_intact: bool) -> Option<Bytes> {
+    pub(super) fn begin_sync(
+        &mut self,
+        is_intact: bool,
+        current: &mut Current,
+        support: QuorumSupport<'_>,
+    ) -> Option<Bytes> {
         let this = self.node.get();
         // The other members report again in this sync.
         self.hosts.retain(|node| *node == this);
@@ -167,44 +176,47 @@ impl Pmxcfs {
         self.prior_writers.clear();
         let had_votes = self.outcome != VoteOutcome::TooFew;
         let leavers = self.leavers.begin_sync(this, &self.group, had_votes);
-        let is_prior_writer =
-            is_intact && self.has_lease && self.may_have_votes() && !self.halves.is_waiting();
+        let is_waiting = self.is_in_doubt || current.halves.is_waiting();
+        let is_prior_writer = is_intact && self.has_lease && self.may_have_votes() && !is_waiting;
         if !is_prior_writer {
-            self.halves.end_group();
+            current.halves.end_group();
         }
         self.is_caught_up = false;
         let report = HostReport {
             hangs: self.hung.contains(&this),
             is_prior_writer,
             leavers,
+            group: current.report(support),
         };
         let encode = || {
             postcard::to_stdvec(&report)
-                .expect("it has no lists")
+                .expect("its lengths are known")
                 .into()
         };
-        self.hosts.contains(&this).then(encode)
+        self.is_host().then(encode)
     }
 
     /// Takes a member's part of the sync. Even a malformed one shows that it has Proxmox.
-    pub(super) fn stage(&mut self, sender: NodeId, data: &[u8]) {
+    pub(super) fn stage(&mut self, sender: NodeId, data: &[u8], current: &mut Current) {
         let report: HostReport = postcard::from_bytes(data).unwrap_or_default();
         if report.is_prior_writer {
             self.prior_writers.insert(sender.get());
         }
         self.leavers.handle_report(sender.get(), report.leavers);
         self.note_host(sender, report.hangs);
+        current.handle_report(sender, report.group);
     }
 
     /// Takes an ordered message of a member.
-    pub(super) fn handle_message(&mut self, sender: NodeId, message: &[u8]) {
-        let Ok(HostUpdate { hangs, gives_up }) = codec::decode(message) else {
+    pub(super) fn handle_message(&mut self, sender: NodeId, message: &[u8], current: &mut Current) {
+        let Ok(update) = codec::decode::<HostUpdate>(message) else {
             return;
         };
-        if gives_up {
+        if update.gives_up {
             self.leavers.handle_given_up(sender.get());
         }
-        self.note_host(sender, hangs);
+        self.note_host(sender, update.hangs);
+        current.handle_report(sender, update.group);
     }
 
     fn note_host(&mut self, sender: NodeId, hangs: bool) {
@@ -222,7 +234,8 @@ impl Pmxcfs {
     }
 
     /// Counts the votes of the group. All members do so at the same position in the total order.
-    fn count(&mut self, node: &NodeFacts<'_>) {
+    fn count(&mut self, node: &mut NodeFacts<'_>) {
+        node.current.follow_group(node.cpg.nodes_in(GROUP));
         // During a sync, the votes are those of the new ring, and the groups those of the old one.
         if !node.barrier.admits_clients() {
             return;
@@ -238,10 +251,12 @@ impl Pmxcfs {
             return;
         }
         self.leavers.follow(&self.group);
+        let tally = self.tally(votes, |_| true);
+        self.needs_device = !tally.is_decisive();
         self.outcome = if self.leavers.are_awaited() {
             VoteOutcome::TooFew
         } else {
-            VoteOutcome::of_some(votes, &self.tally(votes, |_| true))
+            VoteOutcome::of_some(votes, &tally)
         };
         // Hosts that have joined the ring ahead of their pmxcfs do not end the prior writers' quorum.
         if self.outcome == VoteOutcome::TooFew
@@ -255,9 +270,9 @@ impl Pmxcfs {
         self.leavers.handle_count(&self.group, has_votes);
         if self.may_have_votes() {
             let (workers, is_half) = self.workers(votes, |_| true);
-            self.halves.follow(workers, is_half);
+            node.current.halves.follow(workers, is_half);
         } else {
-            self.halves.end_group();
+            node.current.halves.end_group();
         }
         let this = self.node.get();
         let pair = |other| {
@@ -313,7 +328,7 @@ impl Pmxcfs {
         self.group.contains(&node) || !self.hosts.contains(&node)
     }
 
-    /// The nodes of that tally, and whether they are one of the [`halves`] of their ring.
+    /// The nodes of that tally, and whether they are a half of their ring that needs the arbiters.
     fn workers(&self, votes: &VoteState, is_chosen: impl Fn(u32) -> bool) -> (Side, bool) {
         let members = votes.members().iter().map(|member| member.node);
         let chosen = members.filter(|node| self.counts(*node) && is_chosen(*node));
@@ -329,19 +344,27 @@ impl Pmxcfs {
     /// Decides on the writes that were left when the last ring ended, while the group is still the
     /// old one. The decision includes the changes of the group that follow, because a pmxcfs that is
     /// left alone at once stores the writes that it has queued.
-    pub(super) fn judge_last_writes(
-        &mut self,
-        completion: &Completion,
-        votes: Option<&VoteExchange>,
-    ) {
+    pub(super) fn judge_last_writes(&mut self, completion: &Completion, node: &mut NodeFacts<'_>) {
+        let votes = node.votes();
         self.denies_last_writes = !votes.is_some_and(|votes| self.survives(completion, votes));
+        let has_kept_quorum = |node| {
+            !completion.has_stayed(node) && votes.is_some_and(|it| it.had_quorum_at_merge(node))
+        };
+        if completion
+            .members
+            .iter()
+            .map(|it| it.node.get())
+            .any(has_kept_quorum)
+        {
+            node.current.yield_to_other_half();
+        }
         // If the halves have merged again at once, the group that follows does not show this one.
         if !self.denies_last_writes
             && self.may_have_votes()
             && let Some(votes) = votes.and_then(|it| it.node().vote_state())
             && let (workers, true) = self.workers(votes, |node| completion.has_stayed(node))
         {
-            self.halves.keep_last_writes(&workers);
+            node.current.halves.keep_last_writes(&workers);
         }
     }
 
@@ -433,9 +456,10 @@ impl Pmxcfs {
     }
 
     /// Notes the quorum with which the new events of the group were delivered.
-    fn observe(&mut self, node: &NodeFacts<'_>, out: &mut Outbox) {
+    fn observe(&mut self, node: &mut NodeFacts<'_>, out: &mut Outbox) {
         // They get the quorum of the group that they show.
         if self.has_group_changed(node.cpg) {
+            self.end_doubt(out);
             self.count(node);
         }
         let may_have_votes = self.may_have_votes();
@@ -452,21 +476,48 @@ impl Pmxcfs {
         }
     }
 
+    /// Whether the group may be counted with a vote that this outdated node will not cast: the device has
+    /// yet to vote, or the members have yet to learn that the vote is withdrawn. The other members need no
+    /// such wait, because none writes before this node's pmxcfs has answered the change of the group.
+    fn lacks_own_vote(&self, current: &Current, votequorum: &Votequorum) -> bool {
+        self.needs_device
+            && current.withholds_vote()
+            && (votequorum.is_casting() || self.outcome == VoteOutcome::Undecided)
+    }
+
+    /// A group that was in doubt has ended. Its events must not get the quorum of the next one: a pmxcfs
+    /// that reads that it is alone stores the writes that it has queued.
+    fn end_doubt(&mut self, out: &mut Outbox) {
+        if mutant!(UndecidedGroupGetsQuorum) {
+            return;
+        }
+        if std::mem::take(&mut self.is_in_doubt) {
+            for feed in self.feeds.values_mut() {
+                feed.decide(false, &mut out.outlets);
+            }
+        }
+    }
+
     /// Sends pmxcfs what it may read now.
     fn advance(&mut self, node: &mut NodeFacts<'_>, out: &mut Outbox) {
         let Some(votequorum) = node.votequorum else {
             return;
         };
         self.follow_lease(node.now, votequorum.lease());
+        let support = votequorum.support(node.now);
+        node.current.follow_quorum(support, self.is_host());
+        // Between two rings, the votes no longer show why events have waited.
+        self.is_in_doubt &= !node.is_regular;
+        self.is_in_doubt |= self.lacks_own_vote(node.current, votequorum);
         let mut may_have_quorum = self.has_lease && self.may_have_votes();
-        let mut is_decided = node.is_regular && self.outcome != VoteOutcome::Undecided;
+        let mut is_decided =
+            node.is_regular && self.outcome != VoteOutcome::Undecided && !self.is_in_doubt;
         if is_decided {
-            let permission = |number| votequorum.half_permission(node.now, number);
-            let outcome = self.halves.decide(may_have_quorum, permission);
-            may_have_quorum = outcome != VoteOutcome::TooFew;
-            is_decided = outcome != VoteOutcome::Undecided;
+            let permission = node.current.halves.decide(may_have_quorum);
+            may_have_quorum = permission != Permission::Refused;
+            is_decided = permission != Permission::Open;
         }
-        let may_catch_up = is_decided && may_have_quorum && votequorum.has_arbiters();
+        let may_catch_up = is_decided && may_have_quorum && node.current.keeper() != Keeper::Nobody;
         self.is_caught_up = false;
         for feed in self.feeds.values_mut() {
             if is_decided {
@@ -479,8 +530,14 @@ impl Pmxcfs {
         }
         let hangs = self.feeds.values().any(|it| it.hung_for() >= REPORT_AFTER);
         let gives_up = self.leavers.poll_give_up(node.now, self.node.get());
-        if self.set_hung(self.node, hangs) || gives_up {
-            let update = codec::encode(Topic::Applications as u8, &HostUpdate { hangs, gives_up });
+        let has_news = node.current.follow_copy(self.is_caught_up, support);
+        if self.set_hung(self.node, hangs) || gives_up || has_news {
+            let update = HostUpdate {
+                hangs,
+                gives_up,
+                group: node.current.report(support),
+            };
+            let update = codec::encode(Topic::Applications as u8, &update);
             out.send(OrderedMessage::own(
                 Class::Control,
                 Guarantee::Agreed,

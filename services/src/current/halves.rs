@@ -10,61 +10,96 @@
 
 use protocol::arbiter::{Permission, Side};
 
-use crate::votequorum::{ReplicaHalf, VoteOutcome};
-
-/// The halves that this node's pmxcfs is in, or has just been in.
+/// The halves that this node's copy is in, or has just been in.
 #[derive(Debug, Default)]
 pub(crate) struct Halves {
-    /// The nodes that count for the present group. Empty if it has too few votes.
-    workers: Side,
-    /// Whether they are a half.
-    is_half: bool,
+    group: Group,
     /// The nodes for whose permission events wait. They may be of an earlier group: a pmxcfs that was
     /// alone for a moment has still to read that, and then acknowledges the writes that it has queued.
     awaited: Option<Side>,
-    /// Counts the changes of [`Self::half`].
-    number: u64,
+    request: Request,
+}
+
+/// The nodes that count for the present group.
+#[derive(Debug, Default, Eq, PartialEq)]
+enum Group {
+    #[default]
+    TooFew,
+    /// They need no permission beside that of their ring.
+    Enough(Side),
+    Half(Side),
+}
+
+/// How far the request for [`Halves::half`] has come. Each change of that begins a new one.
+///
+/// ```text
+///   New --- Terms::follow begins its term ---> Asked(Open) ---> Asked(Given) or Asked(Refused)
+///                                                 ^   |
+///                          the arbiters answer    |   v    they are silent
+///                                               Unanswered
+/// ```
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+enum Request {
+    #[default]
+    New,
+    Asked(Permission),
+    Unanswered,
 }
 
 impl Halves {
     /// These nodes count for the group now. Unchanged ones need no new permission when the ring grows,
     /// because no other node can have caught up without them.
     pub(crate) fn follow(&mut self, workers: Side, is_half: bool) {
-        if workers != self.workers && is_half {
-            self.wait_for(&workers);
+        if is_half {
+            self.keep_last_writes(&workers);
+            self.enter(Group::Half(workers));
+        } else {
+            self.enter(Group::Enough(workers));
         }
-        if workers != self.workers || is_half != self.is_half {
-            self.number += 1;
-        }
-        self.workers = workers;
-        self.is_half = is_half;
     }
 
     /// The next group needs its own permission, even if it has the same nodes.
     pub(crate) fn end_group(&mut self) {
-        self.follow(Side::new(), false);
+        self.enter(Group::TooFew);
     }
 
-    /// Only these nodes, a half, have the last writes of a ring.
-    pub(crate) fn keep_last_writes(&mut self, workers: &Side) {
-        if *workers != self.workers {
-            self.wait_for(workers);
+    fn enter(&mut self, group: Group) {
+        if group != self.group {
+            self.group = group;
+            self.request = Request::New;
         }
     }
 
-    fn wait_for(&mut self, workers: &Side) {
+    /// Only these nodes, a half, have the last writes.
+    pub(crate) fn keep_last_writes(&mut self, workers: &Side) {
+        if matches!(&self.group, Group::Enough(known) | Group::Half(known) if known == workers) {
+            return;
+        }
         // One permission covers all events that wait, so only nodes that have them all stay current.
         self.awaited = Some(self.awaited.as_ref().unwrap_or(workers) & workers);
-        self.number += 1;
+        self.request = Request::New;
     }
 
     /// The half that the arbiters' records must be narrowed to.
-    pub(crate) fn half(&self) -> Option<ReplicaHalf<'_>> {
-        let present = self.is_half.then_some(&self.workers);
-        Some(ReplicaHalf {
-            number: self.number,
-            workers: self.awaited.as_ref().or(present)?,
-        })
+    pub(super) fn half(&self) -> Option<&Side> {
+        self.awaited.as_ref().or(self.present())
+    }
+
+    fn present(&self) -> Option<&Side> {
+        match &self.group {
+            Group::Half(workers) => Some(workers),
+            Group::TooFew | Group::Enough(_) => None,
+        }
+    }
+
+    /// Whether that half needs a term of its own. It is asked for from now on.
+    pub(super) fn take_request(&mut self) -> bool {
+        std::mem::replace(&mut self.request, Request::Asked(Permission::Open)) == Request::New
+    }
+
+    /// Takes the arbiters' answer for that term. `None`: they are silent.
+    pub(crate) fn handle_answer(&mut self, permission: Option<Permission>) {
+        self.request = permission.map_or(Request::Unanswered, Request::Asked);
     }
 
     pub(crate) fn is_waiting(&self) -> bool {
@@ -72,36 +107,32 @@ impl Halves {
     }
 
     /// Whether the events so far have quorum. `has_votes`: they have, if the arbiters permit it.
-    /// `permission` gives their answer for the half with a number, or `None` if they are silent.
-    pub(crate) fn decide(
-        &mut self,
-        has_votes: bool,
-        permission: impl FnOnce(u64) -> Option<Permission>,
-    ) -> VoteOutcome {
-        let Some(awaited) = &self.awaited else {
+    pub(crate) fn decide(&mut self, has_votes: bool) -> Permission {
+        if self.awaited.is_none() {
             return if has_votes {
-                VoteOutcome::Enough
+                Permission::Given
             } else {
-                VoteOutcome::TooFew
+                Permission::Refused
             };
-        };
-        let is_present = self.is_half && *awaited == self.workers;
-        match permission(self.number) {
-            Some(Permission::Given) if has_votes => {
-                self.awaited = None;
-                self.number += u64::from(!is_present);
-                return VoteOutcome::Enough;
-            }
-            Some(Permission::Open) if has_votes => return VoteOutcome::Undecided,
+        }
+        let is_present = self.awaited.as_ref() == self.present();
+        let permission = match self.request {
+            _ if !has_votes => Permission::Refused,
+            Request::New | Request::Asked(Permission::Open) => return Permission::Open,
             // Another member may still hear them. If none does, the votes will be too few.
-            None if has_votes && is_present => return VoteOutcome::Undecided,
-            _ => {}
-        }
-        // The events of earlier groups are settled now, but the present one goes on asking.
+            Request::Unanswered if is_present => return Permission::Open,
+            Request::Unanswered => Permission::Refused,
+            Request::Asked(permission) => permission,
+        };
+        // The events of earlier groups are settled now. Without permission, the present one goes on
+        // asking.
+        self.awaited = match permission {
+            Permission::Given => None,
+            _ => self.present().cloned(),
+        };
         if !is_present {
-            self.awaited = self.is_half.then(|| self.workers.clone());
-            self.number += 1;
+            self.request = Request::New;
         }
-        VoteOutcome::TooFew
+        permission
     }
 }

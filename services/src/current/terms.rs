@@ -1,7 +1,13 @@
 //! The terms for which this node asks the arbiters: see [`Standing`].
 //!
 //! Each ring is a term. Within it, an application that keeps a copy of its data on each node may work
-//! with only half of the copies. That is a term, too, and its turn comes when the ring has permission.
+//! with only half of the copies. That is a term, too, and its turn comes when the ring has permission:
+//!
+//! ```text
+//!   a new ring --> Ring --- it has permission ---> Whole <---> Half ---+
+//!                                                               ^      | another half
+//!                                                               +------+
+//! ```
 
 use protocol::{
     NodeId, RingId,
@@ -9,22 +15,7 @@ use protocol::{
 };
 use votes::VoteState;
 
-/// What an application says of the copy of its data on this node.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Replica<'a> {
-    /// The copy has all that the application has stored so far, and takes part in its work.
-    pub(crate) is_caught_up: bool,
-    /// The nodes whose copies work, or want to, if they are only a half.
-    pub(crate) half: Option<ReplicaHalf<'a>>,
-}
-
-/// A term of an application.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ReplicaHalf<'a> {
-    /// Tells it from the earlier ones.
-    pub(crate) number: u64,
-    pub(crate) workers: &'a Side,
-}
+use super::Halves;
 
 /// The terms of one node.
 #[derive(Debug)]
@@ -33,18 +24,20 @@ pub(crate) struct Terms {
     /// The installed ring, once its votes are known.
     ring: Option<RingId>,
     members: Side,
-    turn: TermTurn,
+    term: Term,
     /// Counts the terms, so that each one is claimed at once.
     count: u64,
 }
 
 /// The term that the standing is about.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum TermTurn {
+enum Term {
     /// The ring's, which has no permission yet.
     Ring,
-    /// The ring has permission, which it keeps. This is the number of the application's half since.
-    Permitted { half: Option<u64> },
+    /// The ring has permission, which it keeps, and the application needs none of its own.
+    Whole,
+    /// The same, but the application works with a half.
+    Half,
 }
 
 impl Terms {
@@ -53,34 +46,36 @@ impl Terms {
             standing: Standing::new(this, arbiters),
             ring: None,
             members: Side::new(),
-            turn: TermTurn::Ring,
+            term: Term::Ring,
             count: 0,
         }
     }
 
     /// Begins the term that is next. `ring`: the installed one, if its votes are known.
-    pub(crate) fn follow(
-        &mut self,
-        ring: Option<(RingId, &VoteState)>,
-        half: Option<ReplicaHalf<'_>>,
-    ) {
+    pub(crate) fn follow(&mut self, ring: Option<(RingId, &VoteState)>, halves: &mut Halves) {
         let (id, votes) = ring.unzip();
         if id != self.ring {
             let members = votes.into_iter().flat_map(VoteState::members);
             self.ring = id;
             self.members = members.filter_map(|it| NodeId::new(it.node)).collect();
-            self.turn = TermTurn::Ring;
+            self.term = Term::Ring;
             self.begin(self.members.clone());
         }
-        if self.turn == TermTurn::Ring && self.standing.permission() == Permission::Given {
-            self.turn = TermTurn::Permitted { half: None };
+        if self.term == Term::Ring && self.standing.permission() == Permission::Given {
+            self.term = Term::Whole;
         }
-        let turn = TermTurn::Permitted {
-            half: half.map(|half| half.number),
-        };
-        if self.turn != TermTurn::Ring && self.turn != turn {
-            self.turn = turn;
-            self.begin(half.map_or(&self.members, |half| half.workers) & &self.members);
+        let is_new = halves.take_request();
+        match (self.term, halves.half()) {
+            (Term::Ring, _) | (Term::Whole, None) => {}
+            (Term::Half, Some(_)) if !is_new => {}
+            (Term::Whole | Term::Half, Some(workers)) => {
+                self.term = Term::Half;
+                self.begin(workers & &self.members);
+            }
+            (Term::Half, None) => {
+                self.term = Term::Whole;
+                self.begin(self.members.clone());
+            }
         }
     }
 
@@ -100,19 +95,19 @@ impl Terms {
 
     /// Whether the installed ring may work.
     pub(crate) fn ring_permission(&self) -> Permission {
-        match self.turn {
-            TermTurn::Ring if self.ring.is_none() => Permission::Open,
-            TermTurn::Ring => self.standing.permission(),
-            TermTurn::Permitted { .. } => Permission::Given,
+        match self.term {
+            Term::Ring if self.ring.is_none() => Permission::Open,
+            Term::Ring => self.standing.permission(),
+            Term::Whole | Term::Half => Permission::Given,
         }
     }
 
-    /// Whether the application's half with this number may.
-    pub(crate) fn half_permission(&self, number: u64) -> Permission {
-        match self.turn {
-            TermTurn::Permitted { half } if half == Some(number) => self.standing.permission(),
-            TermTurn::Ring if self.ring_permission() == Permission::Refused => Permission::Refused,
-            _ => Permission::Open,
+    /// Whether the application's half may.
+    pub(crate) fn half_permission(&self) -> Permission {
+        match self.term {
+            Term::Half => self.standing.permission(),
+            Term::Ring if self.ring_permission() == Permission::Refused => Permission::Refused,
+            Term::Ring | Term::Whole => Permission::Open,
         }
     }
 }

@@ -10,6 +10,7 @@ mod secrets;
 
 use std::{collections::BTreeMap, time::Duration};
 
+use api::DeviceLoss;
 use ipc::message::{
     ClientId, CsError, Reply as AnyReply,
     votequorum::{DeviceName, Reply, Request},
@@ -19,7 +20,9 @@ use protocol::{
     arbiter::{ArbiterKeyId, ArbiterSecret, Standing},
 };
 use tracing::info;
-use votes::{Change, Device, DeviceSettings, NodeVotes, Settings, VoteState, lease::QuorumLease};
+use votes::{
+    Change, Device, DeviceSettings, KeptVote, NodeVotes, Settings, VoteState, lease::QuorumLease,
+};
 
 pub(super) use self::arbitration::Situation;
 use self::{
@@ -29,7 +32,6 @@ use self::{
     secrets::Credential,
 };
 use super::{message::VoteMessage, route::Route};
-pub(crate) use crate::current::terms::{Replica, ReplicaHalf};
 use crate::{
     event::client_ring,
     node::{effect::Effect, outbox::Outbox, settings::ArbiterList, time_limits::earlier},
@@ -206,9 +208,10 @@ impl QuorumDevice {
         }
     }
 
-    /// Tells administrators if the device has begun or ceased to vote for this node.
-    pub(super) fn report_news(&mut self, out: &mut Outbox) {
-        out.events(self.local.news());
+    /// Tells administrators if the device has begun or ceased to vote for this node. `missed`: why its
+    /// vote is withheld, if that costs quorum.
+    pub(super) fn report_news(&mut self, missed: Option<DeviceLoss>, out: &mut Outbox) {
+        out.events(self.local.news(missed));
     }
 
     pub(super) fn handle_timeout(&mut self, now: Instant, route: Route, out: &mut Outbox) {
@@ -241,6 +244,31 @@ impl QuorumDevice {
 
 /// Requests of corosync-qdevice.
 impl QuorumDevice {
+    /// Its vote does not count on this node for this reason, or with `None` it does again.
+    pub(super) fn withhold(&mut self, reason: Option<DeviceLoss>, route: Route, out: &mut Outbox) {
+        if self.local.withhold(reason) {
+            self.announce(route, out);
+        }
+    }
+
+    /// Why this node does not cast the vote that it has been given for the installed ring.
+    pub(super) fn withheld(&self) -> Option<DeviceLoss> {
+        self.local.withheld()
+    }
+
+    pub(super) fn follow_lease(&mut self, now: Instant, lease: &QuorumLease) {
+        self.local.follow_lease(now, lease);
+    }
+
+    pub(super) fn kept_vote(&self) -> KeptVote {
+        self.local.kept_vote()
+    }
+
+    /// Whether this node casts the vote, or a message that says so is in transit.
+    pub(super) fn is_casting(&self) -> bool {
+        self.local.is_casting()
+    }
+
     /// Returns the status for the reply. `None`: the reply follows when a registration is
     /// delivered.
     pub(super) fn handle_request(
@@ -305,6 +333,9 @@ impl QuorumDevice {
             } => {
                 if self.name().is_none() {
                     return Err(CsError::NotExist);
+                }
+                if !cast_vote {
+                    self.local.note_gap();
                 }
                 // A vote for an earlier ring says nothing about this one.
                 if route.ring().as_ref().map(client_ring) != Some(ring) {

@@ -26,16 +26,19 @@ use votes::{
 };
 
 use super::{
-    device::{QuorumDevice, Replica, Situation},
+    device::{QuorumDevice, Situation},
     exchange::{VoteExchange, VoteOutcome},
     message::VoteMessage,
     route::Route,
 };
-use crate::node::{
-    outbox::{Action, Outbox},
-    sync::Completion,
-    time_limits::earlier,
-    view::{QuorumView, View},
+use crate::{
+    current::Halves,
+    node::{
+        outbox::{Action, Outbox},
+        sync::Completion,
+        time_limits::earlier,
+        view::{QuorumView, View},
+    },
 };
 
 /// Decides when clients learn of a configuration, and whether it has quorum.
@@ -139,11 +142,11 @@ pub(crate) struct InstalledRing<'a> {
 }
 
 /// What the arbiters need to know beside the gate's own state.
-#[derive(Clone, Copy)]
 pub(super) struct ArbiterFacts<'a> {
     pub(super) node: &'a NodeVotes,
     pub(super) ring: RingWatch,
-    pub(super) replica: Replica<'a>,
+    pub(super) is_caught_up: bool,
+    pub(super) halves: &'a mut Halves,
     pub(super) behind_since_ms: Option<u64>,
 }
 
@@ -548,7 +551,7 @@ impl ViewGate {
         out: &mut Outbox,
     ) {
         let Some(arbitration) = device.arbitration_mut() else {
-            return;
+            return facts.halves.handle_answer(None);
         };
         let route = self.route();
         let situation = Situation {
@@ -557,13 +560,13 @@ impl ViewGate {
             ring: facts.ring,
             current: route.ring().take_if(|_| route.is_current()),
             is_announced: matches!(route, Route::Open(_)),
-            replica: facts.replica,
+            is_caught_up: facts.is_caught_up,
             behind_since_ms: facts.behind_since_ms,
             view: &self.announced.members,
             is_unrivalled: self.holders.expire_at(now).is_none(),
             absence_max: self.absence_max,
         };
-        let until = arbitration.watch(now, &situation, answers, out);
+        let until = arbitration.watch(now, &situation, answers, facts.halves, out);
         self.lease.set_arbiters_until(until);
         device.report_arbiters(now, facts.node, &self.lease, route, out);
     }

@@ -266,6 +266,17 @@ impl Testbed {
         self.await_device_vote();
     }
 
+    /// Changes the algorithm of corosync-qnetd, whose clients must all have the same.
+    pub fn use_lms(&mut self) {
+        let nodes = self.nodes();
+        self.machines
+            .run_on(&nodes, "systemctl stop corosync-qdevice");
+        self.edit(1, "s/algorithm: ffsplit/algorithm: lms/; /^ *votes: 1/d");
+        self.machines
+            .run_on(&nodes, "systemctl start corosync-qdevice");
+        self.await_device_vote();
+    }
+
     /// Stops watching a node that is no longer a member.
     pub fn dismiss(&mut self, node: NodeNumber) {
         self.members.remove(&node);

@@ -16,6 +16,7 @@ pub(crate) mod hung;
 mod large;
 mod loss;
 mod manual;
+pub(crate) mod qdevice;
 mod recovery;
 mod takeover;
 mod unit;
@@ -29,6 +30,7 @@ pub(crate) fn tests() -> Vec<Test> {
         file::tests(),
         group::tests(),
         arbiter::tests(),
+        qdevice::tests(),
         database::tests(),
         hung::tests(),
         takeover::tests(),

@@ -50,6 +50,9 @@ fn test_of(kind: RemedyKind) -> &'static str {
         RaiseProxmoxVersion => {
             name(&proxmox::file::doctor_finds_a_copy_that_has_overtaken_its_original)
         }
+        ForceOnProxmox => {
+            name(&proxmox::qdevice::after_a_common_power_loss_one_force_lasts_across_reboots)
+        }
         ShortenProxmoxFailover => {
             name(&proxmox::commands::doctor_names_a_token_that_outlasts_the_watchdog)
         }

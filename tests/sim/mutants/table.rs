@@ -1,6 +1,6 @@
 //! For each rule, the run that is known to detect its breach.
 
-use model::{Cluster, Leases, Records, Views};
+use model::{Algorithm, Cluster, Leases, Qdevice, Records, Views};
 use protocol::mutant::Mutant;
 
 use crate::{probe::Probe, scenarios};
@@ -175,6 +175,29 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         }
         M::RingNeedsNoRecord => scenario!(a_half_waits_for_the_arbiters_disk),
         M::GroupNeedsNoRecord => scenario!(the_pmxcfs_of_a_pair_restart_in_turn),
+        M::OutdatedNodeTakesVote => scenario!(the_nodes_of_a_pair_reboot_in_turn),
+        M::LosingHalfStaysCurrent => scenario!(the_half_that_has_won_a_merge_stalls),
+        M::CurrentWithoutVote => scenario!(the_ports_of_a_pair_fail_in_turn),
+        M::MergeWithoutLeaseStaysCurrent | M::AbsentCopyStaysCurrent | M::RegainedVoteIsKept => {
+            vec![Probe::Scenario {
+                name: "the model of corosync-qdevice",
+                run: || a_group_has_the_writes(&[]),
+            }]
+        }
+        M::UnansweredRingKeepsVote => vec![Probe::Scenario {
+            name: "that model, with one node alone",
+            run: || a_group_has_the_writes(&[&[2]]),
+        }],
+        M::RecordNeedsNoGroup | M::ForcedGroupOutdatesNobody => vec![Probe::Scenario {
+            name: "that model, with both nodes alone",
+            run: || a_group_has_the_writes(&[&[1], &[2]]),
+        }],
+        M::UnstoredRecordCounts => scenario!(a_lone_writer_cannot_store_that_its_peer_is_back),
+        M::UndecidedGroupGetsQuorum => {
+            scenario!(an_outdated_pmxcfs_is_alone_until_the_qdevice_votes)
+        }
+        M::EvictedHalfTakesVote => scenario!(the_vote_of_a_qdevice_returns_to_an_evicted_node),
+        M::SurvivorRefusesVote => scenario!(the_server_of_a_lone_survivor_restarts),
         M::CurrentBeforeUpdate => scenario!(a_node_fails_before_it_has_updated_its_peer),
         M::CurrentBeforeTokens => {
             scenario!(a_node_that_cannot_store_the_last_tokens_is_not_current)
@@ -298,6 +321,16 @@ fn one_side_has_the_vote() {
     }
 }
 
+fn a_group_has_the_writes(opening: &'static [&'static [u32]]) {
+    let bounds = Qdevice {
+        partitions: Records::PAIR,
+        opening,
+        algorithm: Algorithm::Lms,
+        events: 4,
+    };
+    assert_eq!(bounds.check().violation, None);
+}
+
 fn a_half_has_the_history() {
     for (terms, faults) in [(4, 0), (3, 2)] {
         let records = Records {
@@ -342,6 +375,10 @@ pub(crate) const UNBROKEN: &[(&str, &str)] = &[
     (
         "a commit token is complete the second time",
         "each node adds its report before it passes the token on, and hops are counted",
+    ),
+    (
+        "an outdated node's group waits until its vote is withdrawn",
+        "the withdrawal has always been delivered before the change of the group is stable",
     ),
     (
         "a client that left does not end once more",

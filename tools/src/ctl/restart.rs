@@ -255,6 +255,9 @@ fn would_end_quorum(local: &NodeState, node: u32) -> Failure {
 }
 
 fn without_device(local: &NodeState, label: &str) -> String {
+    if local.last_group().is_some() {
+        return could_not_take_over(label);
+    }
     let has_arbiters = !local.arbiters().is_empty();
     let command = if has_arbiters {
         "corosyncctl arbiter list"
@@ -262,6 +265,10 @@ fn without_device(local: &NodeState, label: &str) -> String {
         "systemctl status corosync-qdevice"
     };
     format!("the quorum device does not vote for {label}; check `{command}` there")
+}
+
+fn could_not_take_over(label: &str) -> String {
+    format!("{label} could not take over yet: `corosyncctl doctor` shows why")
 }
 
 /// Waits until the first node of `rest` has rejoined. Returns its version.
@@ -381,6 +388,12 @@ fn missing(all: &Members, target: &Target) -> Option<String> {
     lost(members, has_vote)
         .map(|label| format!("{label} has no vote: `corosyncctl quorum explain` there shows why"))
         .or_else(|| lost(members, has_device_vote).map(|label| without_device(now, &label)))
+        .or_else(|| {
+            let is_current = |state: &NodeState| state.last_group().is_none_or(|it| it.is_current);
+            let state = state_of(all, target.before.node)?;
+            (is_current(&target.before) && !is_current(state))
+                .then(|| could_not_take_over(&target.label))
+        })
 }
 
 /// The former groups of the node that it is not known to have rejoined, as a list.

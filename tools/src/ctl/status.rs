@@ -239,6 +239,8 @@ pub(super) fn device(device: &Device) -> Span {
         Tone::Bad.of("corosync-qdevice is not running on this node")
     } else if !device.is_alive {
         Tone::Bad.of("corosync-qdevice does not respond")
+    } else if device.withheld == Some(api::DeviceLoss::Outdated) {
+        Tone::Bad.of("its vote does not count while this node may lack changes")
     } else if !device.casts_vote {
         Tone::Bad.of("has no vote for this node")
     } else {

@@ -154,6 +154,7 @@ fn full_state() -> Value {
         "force": "temporary", "is_adjusted": true,
         "obstacle": "text", "behind_since_ms": 1, "options": ["two_node"],
         "device": {
+            "withheld": "outdated", "last_group": { "nodes": [1] },
             "model": "net", "name": "text", "arbiters": [{ "addresses": [address], "status": "votes", "round_trip_ms": 1, "current": [1], "record_lost_ms": 1 }],
         },
     });

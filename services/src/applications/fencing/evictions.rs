@@ -16,7 +16,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use protocol::{Member, NodeId, RingSeq};
+use protocol::{Member, NodeId, RingSeq, mutant};
 
 use crate::node::view::{QuorumView, View};
 
@@ -26,6 +26,8 @@ pub(super) struct Evictions {
     /// The last view with quorum, in which Pacemaker may have started resources. A view without
     /// quorum clears it if no Pacemaker runs: one that starts then has started no resource.
     quorate_view: Option<View>,
+    /// The members of that view are what was left of the one before. Of two halves, only one can say so.
+    is_remainder: bool,
     /// The reports of the present sync.
     standings: BTreeMap<NodeId, Standing>,
 }
@@ -48,10 +50,25 @@ impl Evictions {
     /// Clients have been told this view.
     pub(super) fn handle_view(&mut self, view: &QuorumView, has_pacemaker: bool) {
         if view.is_quorate {
+            let members = &view.view.members;
+            let old = self.quorate_view.as_ref().map(|it| &it.members);
+            if old != Some(members) {
+                self.is_remainder =
+                    old.is_some_and(|old| members.iter().all(|it| old.contains(it)));
+            }
             self.quorate_view = Some(view.view.clone());
         } else if !has_pacemaker {
             self.quorate_view = None;
         }
+    }
+
+    /// Whether these nodes have gone on together when the others were lost.
+    pub(super) fn is_remainder(&self, members: impl Iterator<Item = u32>) -> bool {
+        if mutant!(SurvivorRefusesVote) {
+            return false;
+        }
+        let view = self.quorate_view.as_ref();
+        self.is_remainder && view.is_some_and(|it| it.members.iter().copied().eq(members))
     }
 
     pub(super) fn has_had_quorum(&self) -> bool {

@@ -287,7 +287,7 @@ pub(super) fn is_write(message: &[u8]) -> bool {
 }
 
 /// The first two bytes of the messages with which pmxcfs sends a write, its state, a file to the
-/// members that lack it, and the end of those files (`dfsm.c` in pve-cluster 9.1.6). The daemon reads
+/// members that lack it, and the end of those files (`dfsm.c` in pve-cluster 9.1.17). The daemon reads
 /// nothing else of its messages.
 const KIND_WRITE: u16 = 0;
 const KIND_STATE: u16 = 2;

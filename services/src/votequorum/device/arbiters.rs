@@ -20,8 +20,10 @@ use protocol::{
 };
 
 use super::{relay, secrets::Credential};
-use crate::current::terms::Terms;
-use crate::node::{effect::Effect, outbox::Outbox};
+use crate::{
+    current::Terms,
+    node::{effect::Effect, outbox::Outbox},
+};
 
 /// The arbiters that vote together as one quorum device.
 #[derive(Debug)]
@@ -416,8 +418,8 @@ impl Arbiters {
 
     /// Whether the application's half with this number may work. `None`: that is open, and too few
     /// arbiters answer.
-    pub(crate) fn half_permission(&self, now: Instant, number: u64) -> Option<Permission> {
-        let permission = self.terms.half_permission(number);
+    pub(super) fn half_permission(&self, now: Instant) -> Option<Permission> {
+        let permission = self.terms.half_permission();
         (permission != Permission::Open || self.is_alive(now)).then_some(permission)
     }
 

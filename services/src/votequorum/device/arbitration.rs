@@ -25,8 +25,10 @@ use votes::{
 };
 
 use super::arbiters::{Arbiters, Turn};
-use crate::current::terms::Replica;
-use crate::node::{outbox::Outbox, settings::ArbiterList};
+use crate::{
+    current::Halves,
+    node::{outbox::Outbox, settings::ArbiterList},
+};
 
 /// This node's dealings with the arbiters.
 #[derive(Debug)]
@@ -90,7 +92,8 @@ pub(crate) struct Situation<'a> {
     pub(crate) current: Option<RingId>,
     /// The view of that ring is announced.
     pub(crate) is_announced: bool,
-    pub(crate) replica: Replica<'a>,
+    /// This node has all history so far.
+    pub(crate) is_caught_up: bool,
     /// For the event that says that this node is outdated.
     pub(crate) behind_since_ms: Option<u64>,
     /// The members that clients were last told of.
@@ -208,6 +211,7 @@ impl Arbitration {
         now: Instant,
         situation: &Situation<'_>,
         answers: impl Iterator<Item = (NodeId, RollCallPromise)>,
+        halves: &mut Halves,
         out: &mut Outbox,
     ) -> Instant {
         let Situation { lease, ring, .. } = situation;
@@ -240,9 +244,8 @@ impl Arbitration {
             self.choose_side(now, situation, votes);
         }
         let terms = &mut self.arbiters.terms;
-        terms.follow(situation.current.zip(votes), situation.replica.half);
-        self.is_caught_up =
-            situation.is_announced && lease.is_valid(now) && situation.replica.is_caught_up;
+        terms.follow(situation.current.zip(votes), halves);
+        self.is_caught_up = situation.is_announced && lease.is_valid(now) && situation.is_caught_up;
         if self.is_caught_up {
             terms.standing.note_caught_up();
         }
@@ -255,6 +258,7 @@ impl Arbitration {
             .advance(now, self.silent_at(situation), recent, out);
         self.arbiters
             .report_news(now, situation.behind_since_ms, out);
+        halves.handle_answer(self.arbiters.half_permission(now));
         if has_new_votes || has_new_side {
             self.is_winning = votes.is_some_and(|votes| self.wins(votes, self.arbiters.claimed()));
         }

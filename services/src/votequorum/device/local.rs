@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::{DeviceLoss, NodeEvent};
 use ipc::message::{ClientId, CsError, votequorum::DeviceName};
 use protocol::Instant;
-use votes::{Device, DeviceSettings};
+use votes::{Device, DeviceSettings, KeptVote, lease::QuorumLease};
 
 /// This node's record of its device. The vote reports contain what the other nodes know of it.
 #[derive(Debug, Default)]
@@ -21,11 +21,27 @@ pub(super) struct LocalDevice {
     announced: Option<Device>,
     /// When the device counts as dead, unless it polls first.
     deadline: Option<Instant>,
-    /// Whether the last event of `news` has said that the device votes for this node.
-    is_told_to_vote: bool,
+    told: Told,
+    /// corosync-qdevice has given this node its vote for the installed ring. `state` says whether the
+    /// node casts it.
+    has_vote: bool,
+    kept_vote: KeptVote,
+    /// When the last gap in that vote ended.
+    regained_at: Instant,
+    /// Why that vote does not count on this node.
+    objection: Option<DeviceLoss>,
     /// Until then, polls may have waited out a long pause of this daemon, or pass on an answer of the
     /// server that has.
     outdated_until: Option<Instant>,
+}
+
+/// What the last event of [`LocalDevice::news`] has said.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+enum Told {
+    #[default]
+    NoVote,
+    Vote,
+    Withheld,
 }
 
 /// A registration that is not delivered yet.
@@ -124,6 +140,7 @@ impl LocalDevice {
     pub(super) fn unregister(&mut self) {
         self.name = None;
         self.deadline = None;
+        self.set_vote(false);
         // The next device starts with the settings, as the first one did.
         self.state = Device {
             master_wins: self.master_wins,
@@ -138,7 +155,7 @@ impl LocalDevice {
             return false;
         }
         self.unregister();
-        self.is_told_to_vote = false;
+        self.told = Told::NoVote;
         if arbiters != 0 {
             // pcs and crmsh recognise the device in the output of corosync-quorumtool by this name.
             self.name = DeviceName::new(b"Qdevice");
@@ -176,6 +193,7 @@ impl LocalDevice {
         // timeouts after the last one, which may have been 0.8 timeouts old.
         if length >= timeout * 2 / 5 {
             self.outdated_until = Some(now + BACKLOG_MAX);
+            self.note_gap();
         }
     }
 
@@ -184,14 +202,60 @@ impl LocalDevice {
         // The server may have given that vote to the other side since. So an outdated poll can keep
         // a valid vote or withdraw it, but not give one.
         let is_outdated = self.outdated_until.is_some_and(|until| now < until);
-        let has_vote = self.state.casts && self.deadline.is_some_and(|deadline| now < deadline);
+        let has_vote = self.has_vote && self.deadline.is_some_and(|deadline| now < deadline);
         if is_outdated && casts && !has_vote {
             return;
         }
         self.deadline = Some(now + timeout);
         self.state.alive = true;
         self.state.polled = true;
-        self.state.casts = casts;
+        if casts && self.kept_vote == KeptVote::Lost {
+            self.regained_at = now;
+        }
+        self.set_vote(casts);
+    }
+
+    fn set_vote(&mut self, has_vote: bool) {
+        self.has_vote = has_vote;
+        self.state.casts = has_vote && self.objection.is_none();
+        if has_vote {
+            self.kept_vote.note_vote();
+        } else {
+            self.note_gap();
+        }
+    }
+
+    pub(super) fn follow_lease(&mut self, now: Instant, lease: &QuorumLease) {
+        if lease.is_renewed_since(now, self.regained_at) {
+            self.kept_vote.note_renewal();
+        }
+    }
+
+    /// The server may have given its vote to the other half.
+    pub(super) fn note_gap(&mut self) {
+        self.kept_vote = KeptVote::Lost;
+    }
+
+    pub(super) fn kept_vote(&self) -> KeptVote {
+        self.kept_vote
+    }
+
+    /// The vote of corosync-qdevice does not count for this reason, or with `None` it does again.
+    /// Returns whether the state has changed.
+    pub(super) fn withhold(&mut self, reason: Option<DeviceLoss>) -> bool {
+        self.objection = reason;
+        self.has_vote
+            && std::mem::replace(&mut self.state.casts, reason.is_none()) != self.state.casts
+    }
+
+    /// That reason, if there is a vote to withhold.
+    pub(super) fn withheld(&self) -> Option<DeviceLoss> {
+        if self.has_vote { self.objection } else { None }
+    }
+
+    /// Whether this node casts the vote, or a state that says so is in transit.
+    pub(super) fn is_casting(&self) -> bool {
+        self.state.casts || self.announced.is_some_and(|state| state.casts)
     }
 
     pub(super) fn set_master_wins(&mut self, allow: bool) {
@@ -220,6 +284,8 @@ impl LocalDevice {
         self.announced = None;
         self.state.polled = false;
         self.state.casts = false;
+        self.has_vote = false;
+        self.kept_vote.begin_ring();
     }
 
     /// The device must vote in the new configuration. `until`: when it counts as dead if it has not
@@ -232,28 +298,31 @@ impl LocalDevice {
     }
 
     /// Whether the device votes for this node, if that has changed since the last call. In a new
-    /// configuration, it has not changed before the device has polled or is dead.
-    pub(super) fn news(&mut self) -> Option<NodeEvent> {
+    /// configuration, it has not changed before the device has polled or is dead. A vote that is
+    /// withheld is news only if it is `missed`, because that is usual for some seconds after a start.
+    pub(super) fn news(&mut self, missed: Option<DeviceLoss>) -> Option<NodeEvent> {
         let Device {
             registered,
             alive,
             polled,
-            casts,
+            arbiters,
             ..
         } = self.state;
-        let votes = alive && casts;
+        let told = match (self.has_vote, missed) {
+            (false, _) => Told::NoVote,
+            (true, None) => Told::Vote,
+            (true, Some(_)) => Told::Withheld,
+        };
         // Each arbiter has events of its own.
-        if self.state.arbiters != 0
-            || alive && !polled
-            || std::mem::replace(&mut self.is_told_to_vote, votes) == votes
-        {
+        if arbiters != 0 || alive && !polled || std::mem::replace(&mut self.told, told) == told {
             return None;
         }
-        let cause = match (registered, alive, casts) {
+        let cause = match (registered, alive, self.has_vote, missed) {
             (false, ..) => DeviceLoss::Stopped,
-            (true, false, _) => DeviceLoss::Silent,
-            (true, true, false) => DeviceLoss::NoVote,
-            (true, true, true) => return Some(NodeEvent::DeviceVotes),
+            (true, false, ..) => DeviceLoss::Silent,
+            (true, true, false, _) => DeviceLoss::NoVote,
+            (true, true, true, Some(cause)) => cause,
+            (true, true, true, None) => return Some(NodeEvent::DeviceVotes),
         };
         Some(NodeEvent::DeviceLost { cause })
     }
@@ -264,7 +333,7 @@ impl LocalDevice {
             return false;
         }
         self.deadline = None;
-        self.state.casts = false;
+        self.set_vote(false);
         std::mem::replace(&mut self.state.alive, false)
     }
 }
@@ -292,6 +361,33 @@ mod tests {
             device.poll(now + BACKLOG_MAX, true, timeout);
             assert!(device.state().casts);
         }
+    }
+
+    #[test]
+    fn a_vote_that_is_withheld_is_kept_and_is_news_only_if_it_is_missed() {
+        let outdated = Some(DeviceLoss::Outdated);
+        let mut device = LocalDevice::default();
+        device.registered(&DeviceName::new(b"Q").unwrap(), false);
+        assert!(!device.withhold(outdated) && device.withheld().is_none());
+        device.poll(Instant::ZERO, true, DeviceSettings::TIMEOUT);
+        assert!(!device.state().casts && !device.kept_vote().is_kept());
+        let mut lease = QuorumLease::new(DeviceSettings::TIMEOUT);
+        lease.begin(Instant::ZERO);
+        lease.grant(Instant::ZERO, votes::lease::Renewer::Token);
+        device.follow_lease(Instant::ZERO, &lease);
+        assert!(device.kept_vote().is_kept());
+        assert_eq!(device.withheld(), outdated);
+        assert_eq!(device.news(None), Some(NodeEvent::DeviceVotes));
+        let cause = DeviceLoss::Outdated;
+        assert_eq!(device.news(outdated), Some(NodeEvent::DeviceLost { cause }));
+        assert!(device.withhold(None) && device.state().casts);
+        assert_eq!(device.news(None), Some(NodeEvent::DeviceVotes));
+
+        device.ask_again();
+        assert!(!device.withhold(None), "it has not voted for this ring");
+        assert!(device.kept_vote().is_kept());
+        device.ask_again();
+        assert!(!device.kept_vote().is_kept());
     }
 
     #[test]
@@ -323,38 +419,38 @@ mod tests {
         let (now, timeout) = (Instant::ZERO, Duration::from_secs(10));
         let mut device = LocalDevice::default();
         let name = DeviceName::new(b"Q").unwrap();
-        assert_eq!(device.news(), None);
+        assert_eq!(device.news(None), None);
         device.registered(&name, false);
         device.poll(now, false, timeout);
-        assert_eq!(device.news(), None, "it has not reached its server yet");
+        assert_eq!(device.news(None), None, "it has not reached its server yet");
         device.poll(now, true, timeout);
-        assert_eq!(device.news(), Some(NodeEvent::DeviceVotes));
+        assert_eq!(device.news(None), Some(NodeEvent::DeviceVotes));
 
         device.ask_again();
-        assert_eq!(device.news(), None, "a new configuration");
+        assert_eq!(device.news(None), None, "a new configuration");
         device.poll(now, true, timeout);
-        assert_eq!(device.news(), None);
+        assert_eq!(device.news(None), None);
         device.poll(now, false, timeout);
         assert_eq!(
-            device.news(),
+            device.news(None),
             Some(NodeEvent::DeviceLost {
                 cause: DeviceLoss::NoVote
             })
         );
         device.poll(now, true, timeout);
-        assert_eq!(device.news(), Some(NodeEvent::DeviceVotes));
+        assert_eq!(device.news(None), Some(NodeEvent::DeviceVotes));
         assert!(device.handle_timeout(now + timeout));
         assert_eq!(
-            device.news(),
+            device.news(None),
             Some(NodeEvent::DeviceLost {
                 cause: DeviceLoss::Silent
             })
         );
         device.poll(now, true, timeout);
-        device.news();
+        device.news(None);
         device.unregister();
         assert_eq!(
-            device.news(),
+            device.news(None),
             Some(NodeEvent::DeviceLost {
                 cause: DeviceLoss::Stopped
             })

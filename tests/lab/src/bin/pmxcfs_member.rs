@@ -73,7 +73,7 @@ fn main() -> Result<(), Error> {
 
 const GROUP: &[u8] = b"pve_dcdb_v1\0";
 
-// The first two bytes of pmxcfs' messages (`dfsm.c` in pve-cluster 9.1.6).
+// The first two bytes of pmxcfs' messages (`dfsm.c` in pve-cluster 9.1.17).
 const KIND_WRITE: u16 = 0;
 const KIND_STATE: u16 = 2;
 const KIND_UPDATE_COMPLETE: u16 = 4;

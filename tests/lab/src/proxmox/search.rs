@@ -46,6 +46,8 @@ pub enum ClusterShape {
     Four,
     /// Four nodes and an arbiter.
     ArbiterFour,
+    /// Two nodes and corosync-qnetd with the algorithm `lms`.
+    Lms,
 }
 
 /// A cluster that goes through one round after the other.
@@ -68,13 +70,14 @@ struct AgreedFiles {
 
 impl ClusterShape {
     /// All shapes. No name begins with an earlier one.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::Three,
         Self::Four,
         Self::Five,
         Self::Qdevice,
         Self::ArbiterFour,
         Self::Arbiter,
+        Self::Lms,
     ];
 
     /// Its name on the command line.
@@ -87,6 +90,7 @@ impl ClusterShape {
             Self::Qdevice => "qdevice",
             Self::Arbiter => "arbiter",
             Self::ArbiterFour => "arbiter-four",
+            Self::Lms => "lms",
         }
     }
 
@@ -95,12 +99,12 @@ impl ClusterShape {
             Self::Three => 3,
             Self::Four | Self::ArbiterFour => 4,
             Self::Five => 5,
-            Self::Qdevice | Self::Arbiter => 2,
+            Self::Qdevice | Self::Arbiter | Self::Lms => 2,
         }
     }
 
     fn has_qdevice(self) -> bool {
-        matches!(self, Self::Qdevice | Self::Four)
+        matches!(self, Self::Qdevice | Self::Four | Self::Lms)
     }
 
     fn has_device(self) -> bool {
@@ -123,6 +127,10 @@ impl WriteSearch {
         bed.machines.network().split_batches();
         match shape {
             ClusterShape::Qdevice | ClusterShape::Four => bed.add_qdevice(),
+            ClusterShape::Lms => {
+                bed.add_qdevice();
+                bed.use_lms();
+            }
             ClusterShape::Arbiter | ClusterShape::ArbiterFour => bed.add_arbiter(),
             ClusterShape::Three | ClusterShape::Five => {}
         }
@@ -187,7 +195,6 @@ impl WriteSearch {
         writes.sort_by_key(|write| write.end_ns);
         let history = RoundHistory {
             nodes: self.shape.nodes(),
-            has_qdevice: self.shape.has_qdevice(),
             groups: self.read_groups(writes.first().map_or(start_ns, |it| it.start_ns)),
             start_ns,
             faults,

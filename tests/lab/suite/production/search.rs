@@ -17,7 +17,7 @@ use lab::{
     production::{
         Fencing, Setup, Topology, Tuning,
         search::{
-            Breach, ClusterKind, Excuse, FaultCost, FencingSearch, Overlap, PlacedRound,
+            Breach, ClusterKind, FaultCost, FencingSearch, Overlap, PlacedRound,
             series::{PlayedRound, RoundSeries, assert_kept, log, parse, play},
         },
     },
@@ -59,7 +59,7 @@ fn searches() -> Vec<Test> {
 
 fn aimed() -> Vec<Test> {
     system_tests![
-        [MACHINES, DISKS] only_diskless_sbd_has_two_writers_after_quorum_in_turn,
+        [MACHINES, DISKS] a_qdevice_allows_no_second_writer_when_ports_fail_in_turn,
         [MACHINES, DISKS] an_arbiter_allows_no_second_writer_when_ports_fail_in_turn,
         [MACHINES, DISKS] a_common_pause_costs_no_node_under_diskless_sbd,
         [MACHINES, DISKS] a_common_pause_costs_no_node_under_sbd_with_a_disk,
@@ -131,18 +131,12 @@ fn random_faults_of_four_nodes_break_no_promise() {
     assert_kept(&["sbd four arbiter", "power four qdevice"].map(search));
 }
 
-/// The limit of the guarantee, and why a pair with corosync-qdevice needs a fence agent or an sbd disk.
-fn only_diskless_sbd_has_two_writers_after_quorum_in_turn() {
+/// corosync-qnetd gives node 1 a turn. Under diskless sbd, it must not take that.
+fn a_qdevice_allows_no_second_writer_when_ports_fail_in_turn() {
     let round = "db:1 cut:1:12:0 cut:2:12:11.9 cut:1:40:23.8";
     let all = ["sbd qdevice", "sbd-disk qdevice", "power qdevice"].map(|it| play(it, &[round]));
     assert_kept(&all);
-    let [diskless, others @ ..] = all.each_ref().map(|series| &series.played[0]);
-    let outcome = &diskless.outcome;
-    assert!(
-        diskless.excuses.contains(&Excuse::QuorumInTurn),
-        "{outcome}"
-    );
-    for PlayedRound { outcome, .. } in others {
+    for PlayedRound { outcome, .. } in all.iter().flat_map(|series| &series.played) {
         assert!(outcome.overlap.is_none(), "{outcome}");
     }
 }

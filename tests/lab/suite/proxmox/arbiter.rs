@@ -65,7 +65,7 @@ fn start_pair() -> Testbed {
     bed
 }
 
-fn await_write_alone(bed: &mut Testbed, node: NodeNumber) {
+pub(super) fn await_write_alone(bed: &mut Testbed, node: NodeNumber) {
     let is_alone = "corosync-quorumtool -s | grep 'Nodes: *1$'";
     bed.await_condition(
         node,
@@ -74,7 +74,7 @@ fn await_write_alone(bed: &mut Testbed, node: NodeNumber) {
 }
 
 /// Also checks that no acknowledged write is lost.
-fn recover(bed: &mut Testbed) {
+pub(super) fn recover(bed: &mut Testbed) {
     bed.recover();
     bed.await_device_vote();
 }

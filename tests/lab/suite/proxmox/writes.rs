@@ -31,6 +31,7 @@ pub(super) fn tests() -> Vec<Test> {
         [MACHINES, DISKS] random_faults_with_four_nodes_and_a_qdevice_lose_no_write,
         [MACHINES, DISKS] random_faults_of_five_nodes_lose_no_write,
         [MACHINES, DISKS] random_faults_with_a_qdevice_lose_no_write,
+        [MACHINES, DISKS] random_faults_with_the_algorithm_lms_lose_no_write,
         [MACHINES, DISKS] an_old_vote_of_a_qdevice_allows_no_write,
         [MACHINES, DISKS] a_merge_before_the_vote_of_a_qdevice_loses_no_write,
         [MACHINES, DISKS] random_faults_with_an_arbiter_lose_no_write,
@@ -41,7 +42,10 @@ pub(super) fn tests() -> Vec<Test> {
         [MACHINES] pmxcfs_rejoins_after_a_stall_of_its_daemon,
     ];
     if env::var_os("FULL").is_some() {
-        tests.extend(system_tests![[MACHINES, DISKS] an_arbiter_lets_no_pair_write_in_turn]);
+        tests.extend(system_tests![
+            [MACHINES, DISKS] an_arbiter_lets_no_pair_write_in_turn,
+            [MACHINES, DISKS] a_qdevice_lets_no_pair_write_in_turn,
+        ]);
     }
     tests
 }
@@ -60,6 +64,10 @@ fn random_faults_of_five_nodes_lose_no_write() {
 
 fn random_faults_with_a_qdevice_lose_no_write() {
     search(Flavour::under_test(), ClusterShape::Qdevice);
+}
+
+fn random_faults_with_the_algorithm_lms_lose_no_write() {
+    search(Flavour::under_test(), ClusterShape::Lms);
 }
 
 fn random_faults_with_an_arbiter_lose_no_write() {
@@ -87,13 +95,21 @@ fn an_outdated_pmxcfs_never_writes_alone() {
     ]);
 }
 
-/// In each round, node 1 writes alone and fails, and node 2 returns without those writes.
 fn an_arbiter_lets_no_pair_write_in_turn() {
+    only_node_1_writes_alone(ClusterShape::Arbiter);
+}
+
+fn a_qdevice_lets_no_pair_write_in_turn() {
+    only_node_1_writes_alone(ClusterShape::Qdevice);
+}
+
+/// In each round, node 1 writes alone and fails, and node 2 returns without those writes.
+fn only_node_1_writes_alone(shape: ClusterShape) {
     let by_reboots = "power:2:25:0 power:1:35:18";
     let by_ports = "cut:2:18:0 cut:1:25:17.9";
     let by_pmxcfs_alone = "app-crash:2:12:0 app-crash:1:30:8";
     let merged_but_not_synchronised = "cut:2:12:0 app-crash:2:20:2 power:1:35:20";
-    let mut series = RoundSeries::new(Flavour::Ours, ClusterShape::Arbiter);
+    let mut series = RoundSeries::new(Flavour::Ours, shape);
     let mut halves = Vec::new();
     for round in [
         by_reboots,
@@ -141,9 +157,8 @@ fn a_writer_that_is_cut_off_loses_no_write() {
     run_known(&rounds.repeat(4));
 }
 
-/// pmxcfs gets a write without quorum, leaves its group, and joins again on the same handle. If the
-/// daemon accepts that, pmxcfs reads its own old leave, and leaves again. That loop can end by
-/// chance, so the test looks for its start.
+/// pmxcfs gets a write without quorum, leaves its group, and joins again. If it then reads an event from
+/// before that join, it leaves again. That loop can end by chance, so the test looks for its start.
 fn pmxcfs_rejoins_after_a_stall_of_its_daemon() {
     let mut bed = Testbed::start(Setup {
         write_interval: Duration::from_millis(20),

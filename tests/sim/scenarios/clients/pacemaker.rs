@@ -100,6 +100,16 @@ fn ports_that_fail_in_turn_give_a_pair_no_second_writer() {
     );
 }
 
+#[test]
+fn with_corosync_qdevice_ports_that_fail_in_turn_give_no_second_writer() {
+    plans::the_vote_of_a_qdevice_returns_to_an_evicted_node();
+}
+
+#[test]
+fn a_lone_survivor_outlives_a_restart_of_corosync_qnetd() {
+    plans::the_server_of_a_lone_survivor_restarts();
+}
+
 /// `FROM` and `SEEDS` choose the rounds, and `FAULTS` replaces their faults.
 #[test]
 fn random() {

@@ -1,6 +1,7 @@
 //! Proxmox' cluster file system: no acknowledged write is lost, and a hung node costs only itself.
 
 mod plans;
+mod qdevice;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -110,54 +111,35 @@ fn the_database_with_more_writes_wins_even_if_they_have_failed() {
 }
 
 #[test]
-fn an_arbiter_lets_no_pair_write_in_turn_by_reboots() {
-    plans::only_the_first_node_writes_alone(TURNS_BY_REBOOTS);
+fn no_pair_writes_in_turn_by_reboots() {
+    plans::the_nodes_of_a_pair_reboot_in_turn();
 }
 
 #[test]
-fn an_arbiter_lets_no_pair_write_in_turn_by_ports() {
-    plans::only_the_first_node_writes_alone("isolate:2:15:0 isolate:1:30:15");
+fn no_pair_writes_in_turn_by_ports() {
+    plans::the_ports_of_a_pair_fail_in_turn();
 }
 
 #[test]
-fn an_arbiter_lets_no_pair_write_in_turn_by_restarts_of_pmxcfs() {
+fn no_pair_writes_in_turn_by_restarts_of_pmxcfs() {
     plans::the_pmxcfs_of_a_pair_restart_in_turn();
 }
 
 /// The daemon of node 2 is back in the ring when node 1 fails, but its pmxcfs is not in the group.
 #[test]
-fn an_arbiter_gives_no_turn_to_a_node_that_has_only_merged() {
+fn a_node_that_has_only_merged_gets_no_turn() {
     plans::only_the_first_node_writes_alone("power:2:15:0 kill:2:10:12 power:1:40:20");
 }
 
 #[test]
-fn an_arbiter_gives_no_turn_to_a_node_that_has_not_synchronised() {
+fn a_node_that_has_not_synchronised_gets_no_turn() {
     plans::a_node_fails_before_it_has_updated_its_peer();
 }
 
-/// The limit of the promise.
 #[test]
-fn corosync_qdevice_lets_a_pair_write_in_turn() {
-    let result = plans::steady(plans::QDEVICE, TURNS_BY_REBOOTS).play();
-    assert_eq!(result.map(|it| it.excuse), Ok(Some(Excuse::QuorumInTurn)));
+fn no_turn_follows_one_that_pmxcfs_has_yet_to_read() {
+    plans::the_half_that_has_won_a_merge_stalls();
 }
-
-/// The pair merges before corosync-qdevice has voted, and node 1 keeps quorum. It stalls before its hung
-/// pmxcfs has read of that turn, and node 2 gets the next one.
-#[test]
-fn only_corosync_qdevice_gives_a_turn_after_one_that_pmxcfs_has_yet_to_read() {
-    let faults = "isolate:1:1.419:0 hang:1:1.035:0.872 stall:1:14.52:1.842";
-    let excuses = |cluster: u64| {
-        BTreeSet::from_iter((0..10).filter_map(|time| {
-            let round = plans::steady(cluster + 32 * time, faults);
-            round.play().expect("within the stated limit").excuse
-        }))
-    };
-    assert_eq!(excuses(plans::QDEVICE + 4), [Excuse::QuorumInTurn].into());
-    assert_eq!(excuses(plans::PAIR + 4), [].into());
-}
-
-const TURNS_BY_REBOOTS: &str = "power:2:30:0 power:1:40:15";
 
 #[test]
 fn a_hung_state_directory_delays_no_write() {

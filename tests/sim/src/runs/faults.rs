@@ -54,6 +54,8 @@ pub enum FaultKind {
     Dc,
     /// An administrator forces quorum on it. This is never drawn.
     Force,
+    /// corosync-qnetd is down. This is never drawn, and its node means nothing.
+    Qnetd,
 }
 
 impl FaultKind {
@@ -80,8 +82,11 @@ impl FaultKind {
 
     /// Whether it leaves all processes alone.
     pub fn is_of_network(self) -> bool {
-        use FaultKind::{Cut, Deaf, Isolate, Loss, Mute, Split, Switch};
-        matches!(self, Cut | Isolate | Mute | Deaf | Loss | Split | Switch)
+        use FaultKind::{Cut, Deaf, Isolate, Loss, Mute, Qnetd, Split, Switch};
+        matches!(
+            self,
+            Cut | Isolate | Mute | Deaf | Loss | Split | Switch | Qnetd
+        )
     }
 
     /// Whether it only delays the daemon's writes, which must cost no node and no write.
@@ -315,7 +320,7 @@ impl FromStr for TimedFault {
                 kind: FaultKind::ALL
                     .into_iter()
                     .chain(FaultKind::INSIDE_PACEMAKER)
-                    .chain([FaultKind::State, FaultKind::Force])
+                    .chain([FaultKind::State, FaultKind::Force, FaultKind::Qnetd])
                     .chain(slow.map(FaultKind::Slow))
                     .find(|it| it.name() == kind)?,
                 node: node.parse::<usize>().ok()?.checked_sub(1)?,

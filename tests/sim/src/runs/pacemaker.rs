@@ -59,16 +59,21 @@ const RECOVERY_MAX: Duration = Duration::from_secs(120);
 
 impl Round {
     /// The round of a seed. Its remainders choose the cluster: by 8 the number of nodes, by 5 the
-    /// fencing, and by 3 a new or a migrated file.
+    /// fencing, and by 3 a new or a migrated file. An even cluster has an arbiter in the first 120 of
+    /// 240 seeds, and corosync-qdevice in the rest.
     pub fn draw(seed: u64) -> Self {
         let mut dice = Rng::new(seed);
         let nodes = [3, 3, 5, 2, 3, 3, 5, 4][(seed % 8) as usize];
-        let watchdog = [Some(5), Some(15), None, Some(5), Some(15)][(seed % 5) as usize]
+        let mut watchdog = [Some(5), Some(15), None, Some(5), Some(15)][(seed % 5) as usize]
             .map(Duration::from_secs);
         let mut options = arbitration::options(nodes, &[0]);
         if nodes % 2 == 1 {
             options.quorum = Some(votes::Options::default());
             options.arbiters.clear();
+        } else if seed % 240 >= 120 {
+            options.arbiters.clear();
+            // sbd refuses a timeout below the device's `sync_timeout`.
+            watchdog = watchdog.and(Some(votes::DeviceSettings::SYNC_TIMEOUT));
         }
         options.timing = if seed.is_multiple_of(3) {
             Timing::shipped(nodes)
@@ -129,6 +134,10 @@ impl Round {
             faults: TimedFault::parse_all(faults, round.nodes),
             ..round
         }
+    }
+
+    fn has_qdevice(&self) -> bool {
+        self.nodes.is_multiple_of(2) && self.options.arbiters.is_empty()
     }
 
     fn repetition(&self) -> Seed {
@@ -201,7 +210,7 @@ impl Round {
         let is_own = |it: &TimedFault| {
             let is_shared = matches!(
                 it.kind,
-                FaultKind::Split | FaultKind::Switch | FaultKind::Dc
+                FaultKind::Split | FaultKind::Switch | FaultKind::Dc | FaultKind::Qnetd
             ) || self.nodes == 2 && it.kind.is_of_network();
             it.node == node && !is_shared
         };

@@ -209,9 +209,6 @@ impl Round {
         }
         // A member that runs is at most a few events behind the writer.
         let lag = 20 * self.event_time_max;
-        if self.has_qdevice() && fork.is_of_turns(lag) {
-            return Some(Excuse::QuorumInTurn);
-        }
         let have_failed_writes_won = fork.ledger.have_failed_writes_won(kept);
         fork.excuse_of_members(lag)
             .or(have_failed_writes_won.then_some(Excuse::FailedWritesWon))

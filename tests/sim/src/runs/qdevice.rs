@@ -1,6 +1,6 @@
 //! corosync-qdevice on each node of an even cluster, and its server with the algorithm `ffsplit`.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
 use ipc::message::{
     ClientId, Event, Request, RingId, Service,
@@ -9,16 +9,22 @@ use ipc::message::{
 };
 use protocol::Instant;
 
-use crate::world::World;
+use crate::{
+    faults::{FaultKind, TimedFault},
+    rng::Rng,
+    world::World,
+};
 
 /// The clients of all nodes, and what the server knows of them.
 pub(crate) struct Qdevice {
     clients: Vec<Client>,
+    /// The time of their next turn.
+    due: Instant,
 }
 
 /// What a node's faults leave of its corosync-qdevice.
 #[derive(Clone, Copy, Eq, PartialEq)]
-pub(crate) enum Condition {
+enum Condition {
     Healthy,
     /// It does not reach the server.
     CutOff,
@@ -47,11 +53,28 @@ impl Qdevice {
     pub(crate) fn new(nodes: usize) -> Self {
         Self {
             clients: (0..nodes).map(|_| Client::default()).collect(),
+            due: Instant::ZERO,
         }
     }
 
+    /// Gives all clients a turn, if that is due. Returns the time of the next one.
+    pub(crate) fn run(
+        &mut self,
+        active: &[TimedFault],
+        dice: &mut Rng,
+        world: &mut World,
+    ) -> Instant {
+        if self.due <= world.now() {
+            self.due = world.now() + dice.duration(VOTE_DELAY);
+            for node in 0..self.clients.len() {
+                self.step(node, Condition::of(node, active), world);
+            }
+        }
+        self.due
+    }
+
     /// One turn of a node's client: reads its membership, asks the server, and casts its vote.
-    pub(crate) fn step(&mut self, node: usize, condition: Condition, world: &mut World) {
+    fn step(&mut self, node: usize, condition: Condition, world: &mut World) {
         if condition == Condition::Blocked {
             return;
         }
@@ -94,6 +117,22 @@ impl Qdevice {
         // The half that has the vote keeps it. Otherwise the one with the lowest node gets it.
         let has_vote = |side| reports().any(|report| report == (side, Some(true)));
         Some(has_vote(membership) || membership.nodes & 1 == 1 && !has_vote(rival))
+    }
+}
+
+impl Condition {
+    fn of(node: usize, active: &[TimedFault]) -> Self {
+        use FaultKind::{Cut, Deaf, Freeze, Isolate, Mute, Power, Qnetd, Stall};
+        let own = || active.iter().filter(|it| it.node == node).map(|it| it.kind);
+        if own().any(|kind| matches!(kind, Stall | Freeze | Power)) {
+            Self::Blocked
+        } else if own().any(|kind| matches!(kind, Cut | Deaf | Isolate | Mute))
+            || active.iter().any(|it| it.kind == Qnetd)
+        {
+            Self::CutOff
+        } else {
+            Self::Healthy
+        }
     }
 }
 
@@ -163,5 +202,8 @@ impl Client {
 /// After these times without contact, a client withdraws its vote, and the server forgets it.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(8);
 const SERVER_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// After an outage, corosync-qdevice waits for a retransmission of TCP.
+const VOTE_DELAY: Range<Duration> = Duration::from_micros(20)..Duration::from_secs(1);
 
 const PID: u32 = 2_000_000;

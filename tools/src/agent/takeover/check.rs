@@ -51,6 +51,10 @@ pub(super) fn run(target: Implementation, nodes: usize) -> Result<Vec<Finding>, 
     Ok(checks.findings)
 }
 
+const PRICE_OF_QDEVICE: &str = "with a QDevice, a node that may lack changes to /etc/pve will wait for \
+    the others: if all nodes fail together and only half of them return, those need forced quorum; see \
+    \"Use a QDevice\" in /usr/share/doc/corosync-rs/proxmox.md";
+
 const NOT_WHOLE: &str = "not all nodes are members of a quorate cluster; see corosync-quorumtool";
 
 /// What would keep this node from changing to corosync-rs, as far as that shows without the package.
@@ -125,6 +129,11 @@ impl Checks {
         let has_resources = HaManager::has_resources()?;
         let cmap = daemon.cmap()?;
         let nodes = node_list::nodes(&cmap)?.len();
+        let has_qdevice = node_list::text(&cmap, "quorum.device.model")?.is_some();
+        if has_qdevice && self.target == Implementation::CorosyncRs {
+            self.findings
+                .push(Finding::Note(PRICE_OF_QDEVICE.to_owned()));
+        }
         let Some(slow) = SlowFailover::of(eviction_time(&cmap), nodes) else {
             return Ok(());
         };

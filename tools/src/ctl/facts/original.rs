@@ -303,6 +303,8 @@ fn votes(state: &NodeState, info: &Info, keys: &Keys) -> Quorum {
             votes: info.qdevice_votes,
             is_alive: has(InfoFlags::QDEVICE_ALIVE),
             casts_vote: has(InfoFlags::QDEVICE_CAST_VOTE),
+            withheld: None,
+            last_group: None,
             master_wins: has(InfoFlags::QDEVICE_MASTER_WINS),
             arbiters: Vec::new(),
         }),

@@ -19,9 +19,6 @@ use crate::{
 /// Why the guarantee does not cover a round.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Excuse {
-    /// Two halves had quorum in turn, with the vote of corosync-qdevice. Under diskless sbd, that
-    /// ended sbd's countdown, but not the other half's wait.
-    QuorumInTurn,
     /// The old writer's controller has crashed, and was not back when the others began to fence its
     /// node. Diskless sbd there need not notice that.
     LateController,
@@ -37,7 +34,7 @@ impl LimitedExcuse for Excuse {
     fn per_mille_max(self) -> u64 {
         match self {
             Self::KilledDuringStop => 20,
-            Self::QuorumInTurn | Self::LateController | Self::Stall(_) => 50,
+            Self::LateController | Self::Stall(_) => 50,
             Self::NoMajority => 500,
         }
     }
@@ -50,9 +47,6 @@ impl RoundJournal {
         }
         if setup.fencing != Fencing::DisklessSbd {
             return None;
-        }
-        if self.had_quorum_in_turn(setup, overlap) {
-            return Some(Excuse::QuorumInTurn);
         }
         self.was_controller_late(setup, overlap)
             .then_some(Excuse::LateController)
@@ -128,20 +122,6 @@ impl RoundJournal {
             .into_iter()
             .flat_map(|node| self.times(node, request));
         requests.any(|time| overlap.is_preceded_by(time) && is_away_at(time))
-    }
-
-    /// Whether the successor's half has had quorum, and the other half has regained it afterwards.
-    fn had_quorum_in_turn(&self, setup: Setup, overlap: Overlap) -> bool {
-        if setup.topology != Topology::Qdevice {
-            return false;
-        }
-        let half = setup.node_count() / 2;
-        let acquired = |node| self.times(node, JournalEvent::QuorumAcquired(half));
-        let retained = self.times(overlap.new, JournalEvent::QuorumRetained(half));
-        let Some(evicted) = acquired(overlap.new).chain(retained).min() else {
-            return false;
-        };
-        acquired(overlap.old).any(|time| evicted < time && overlap.is_preceded_by(time))
     }
 }
 

@@ -34,10 +34,6 @@ pub(super) enum JournalEvent {
     StopEnded,
     /// The controller has asked for this node to be fenced.
     FencingRequested(NodeNumber),
-    /// The controller has quorum in a view of so many nodes, and had none before.
-    QuorumAcquired(NodeNumber),
-    /// The controller has kept its quorum in a new view of so many nodes.
-    QuorumRetained(NodeNumber),
     QuorumLost,
     /// A node has left the controller's view.
     PeerLost,
@@ -118,12 +114,6 @@ fn event_of(
     }
     if program == CONTROLLER && text.contains("Requesting fencing") {
         return node_named(last_word).map(JournalEvent::FencingRequested);
-    }
-    if program == CONTROLLER && text.contains("Quorum acquired |") {
-        return last_word.parse().ok().map(JournalEvent::QuorumAcquired);
-    }
-    if program == CONTROLLER && text.contains("Quorum retained |") {
-        return last_word.parse().ok().map(JournalEvent::QuorumRetained);
     }
     let has_all = |parts: &[&str]| parts.iter().all(|part| text.contains(part));
     let mut known = MESSAGES.into_iter();

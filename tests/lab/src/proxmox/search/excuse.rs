@@ -20,15 +20,12 @@ pub enum Excuse {
     /// The writer failed, and a quorum of the others had not stored the write: at least one member
     /// of its group crashed or hung while it was sent, and the rest were away.
     NeverStored,
-    /// Two halves wrote with the vote of corosync-qdevice, one after the other, and did not meet in between.
-    QuorumInTurn,
 }
 
 impl LimitedExcuse for Excuse {
     fn per_mille_max(self) -> u64 {
         match self {
             Self::NeverStored => 100,
-            Self::QuorumInTurn => 450,
         }
     }
 }
@@ -36,7 +33,6 @@ impl LimitedExcuse for Excuse {
 /// What happened in one round.
 pub(super) struct RoundHistory {
     pub(super) nodes: NodeNumber,
-    pub(super) has_qdevice: bool,
     pub(super) groups: GroupLog,
     pub(super) start_ns: u64,
     pub(super) faults: Vec<FaultSpan>,
@@ -46,9 +42,6 @@ pub(super) struct RoundHistory {
 
 impl RoundHistory {
     pub(super) fn excuse(&self, lost: &AcknowledgedWrite) -> Option<Excuse> {
-        if self.has_qdevice && self.was_written_in_turn(lost) {
-            return Some(Excuse::QuorumInTurn);
-        }
         self.was_never_stored(lost).then_some(Excuse::NeverStored)
     }
 
@@ -117,24 +110,6 @@ impl RoundHistory {
         // An even cluster has a device, with which half of the nodes have quorum.
         let quorum = self.nodes.div_ceil(2);
         interrupted > 0 && interrupted + away >= quorum
-    }
-
-    /// Whether a half has acknowledged the write, and the other half has written before or after
-    /// it, with no write of a larger group in between. pmxcfs keeps the longer of two turns.
-    fn was_written_in_turn(&self, lost: &AcknowledgedWrite) -> bool {
-        let halves_of = |write| {
-            let groups = self.groups_of(write);
-            groups.filter(|group| 2 * group.len() == usize::from(self.nodes))
-        };
-        let (earlier, later) = self
-            .writes
-            .split_at(self.writes.partition_point(|it| it.end_ns < lost.end_ns));
-        let is_of_half = |write: &_| halves_of(*write).next().is_some();
-        let earlier = earlier.iter().rev().take_while(is_of_half);
-        let mut turns = earlier.chain(later.iter().take_while(is_of_half));
-        turns.any(|write| {
-            halves_of(write).any(|other| halves_of(lost).any(|own| own.is_disjoint(other)))
-        })
     }
 
     fn groups_of(&self, write: &AcknowledgedWrite) -> impl Iterator<Item = &BTreeSet<NodeNumber>> {
@@ -216,46 +191,11 @@ mod tests {
     }
 
     #[test]
-    fn turns_need_two_halves_that_write_alone_and_do_not_meet() {
-        let faults = "restart:2:9:0 cut:1:20:4";
-        let judge = |groups, writes| excuse(2, faults, groups, writes);
-        let apart: Groups<'_> = &[(1, 0, "1"), (2, 12, "2")];
-        assert_eq!(judge(apart, &[(1, 3), (2, 15)]), Some(Excuse::QuorumInTurn));
-        assert_eq!(judge(apart, &[(2, 15), (1, 3)]), Some(Excuse::QuorumInTurn));
-        assert_eq!(judge(apart, &[(1, 3)]), None);
-        assert_eq!(judge(&[], &[(1, 3), (2, 15)]), None);
-        assert_eq!(
-            judge(&[(1, 0, "1, 2"), (2, 12, "2")], &[(1, 3), (2, 15)]),
-            None
-        );
-        let met = &[(1, 0, "1"), (2, 6, "1, 2"), (2, 12, "2")];
-        assert_eq!(judge(met, &[(1, 3), (2, 9), (2, 15)]), None);
-    }
-
-    #[test]
-    fn turns_are_no_excuse_with_an_arbiter() {
+    fn turns_are_no_excuse() {
         let apart = [(1, 0, "1"), (2, 12, "2")];
-        let history = RoundHistory {
-            has_qdevice: false,
-            ..history(2, "restart:2:9:0 cut:1:20:4", &apart, &[(1, 3), (2, 15)])
-        };
+        let history = history(2, "restart:2:9:0 cut:1:20:4", &apart, &[(1, 3), (2, 15)]);
         assert_eq!(history.excuse(&history.writes[0]), None);
         assert_eq!(history.writing_halves(), [vec![1], vec![2]].into());
-    }
-
-    #[test]
-    fn four_nodes_write_in_turn_only_if_no_node_is_on_both_sides() {
-        let judge = |second| {
-            let groups = [(1, 0, "1, 2"), (3, 20, second)];
-            excuse(
-                4,
-                "split:1:40:0 restart:1:5:15",
-                &groups,
-                &[(1, 8), (3, 25)],
-            )
-        };
-        assert_eq!(judge("3, 4"), Some(Excuse::QuorumInTurn));
-        assert_eq!(judge("2, 3"), None);
     }
 
     #[test]
@@ -321,7 +261,6 @@ mod tests {
         }
         RoundHistory {
             nodes,
-            has_qdevice: nodes.is_multiple_of(2),
             groups: log,
             start_ns: 0,
             faults: spans.collect(),

@@ -7,6 +7,7 @@ mod load;
 mod package;
 mod pair;
 mod pmxcfs;
+mod qdevice;
 mod rolling;
 
 use std::env;
@@ -27,6 +28,7 @@ pub(super) fn tests() -> Vec<Test> {
         package::tests(),
         pair::tests(),
         pmxcfs::tests(),
+        qdevice::tests(),
         rolling::tests(),
         ring,
     ]

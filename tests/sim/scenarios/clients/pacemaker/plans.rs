@@ -18,6 +18,7 @@ const PAIR_WITH_SHORT_SBD: u64 = 83;
 const FOUR_WITH_SHORT_SBD: u64 = 15;
 const FOUR_MIGRATED_WITH_SHORT_SBD: u64 = 23;
 const FIVE_WITH_SHORT_SBD: u64 = 10;
+const PAIR_WITH_QDEVICE: u64 = 131;
 
 fn play(cluster: u64, faults: &str) -> RoundResult {
     let round = Round::with_faults(cluster, faults);
@@ -160,4 +161,20 @@ pub(crate) fn a_restarted_daemon_waits_for_its_controller() {
         assert_eq!(world.members_at("a"), ["a", "b", "c"]);
         assert_eq!(world.most_rings_since(&before, ["b", "c"]), 1);
     }
+}
+
+/// If the vote went to node 2, to node 1 and back, the turn of node 1 would end its sbd's countdown,
+/// but not the wait of node 2.
+pub(crate) fn the_vote_of_a_qdevice_returns_to_an_evicted_node() {
+    let faults = "isolate:1:22:0 isolate:2:36:22 isolate:1:40:58";
+    let result = play(PAIR_WITH_QDEVICE, faults);
+    assert!(
+        result.evictions > 0 && result.lost.contains(&0),
+        "{result:?}"
+    );
+}
+
+pub(crate) fn the_server_of_a_lone_survivor_restarts() {
+    let result = play(PAIR_WITH_QDEVICE, "power:2:120:0 qnetd:1:15:30");
+    assert_eq!(result.lost, [].into(), "healthy node");
 }

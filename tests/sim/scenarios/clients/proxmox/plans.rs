@@ -321,10 +321,46 @@ pub(crate) fn a_node_fails_before_it_has_updated_its_peer() {
     only_the_first_node_writes_alone("kill:2:10:0 hang:1:5:9.9 power:1:40:14");
 }
 
-/// Node 1 of a pair with an arbiter writes alone and fails. Node 2 returns without those writes.
+pub(crate) fn the_nodes_of_a_pair_reboot_in_turn() {
+    only_the_first_node_writes_alone("power:2:30:0 power:1:40:20");
+}
+
+pub(crate) fn the_ports_of_a_pair_fail_in_turn() {
+    only_the_first_node_writes_alone("isolate:2:25:0 isolate:1:40:25");
+}
+
+/// Node 1 of a pair writes alone and fails. Node 2 returns without those writes.
 pub(crate) fn only_the_first_node_writes_alone(faults: &str) {
-    let result = steady(PAIR, faults).play();
-    let result = result.unwrap_or_else(|story| panic!("{story}"));
-    assert_eq!(result.excuse, None);
-    assert_eq!(result.writing_halves, [[0]]);
+    for cluster in [PAIR, QDEVICE] {
+        let result = steady(cluster, faults).play();
+        let result = result.unwrap_or_else(|story| panic!("{story}"));
+        assert_eq!(result.excuse, None);
+        assert_eq!(result.writing_halves, [[0]], "in the cluster {cluster}");
+    }
+}
+
+/// Node 1 writes alone, and its pmxcfs is away when the nodes merge. That of node 2 has a write waiting,
+/// and is alone in the group until the other one returns, which is before corosync-qdevice has voted.
+pub(crate) fn an_outdated_pmxcfs_is_alone_until_the_qdevice_votes() {
+    for time in 0..8 {
+        let faults = "stall:2:25:0 qnetd:1:5:24.5 kill:1:3:24";
+        gaps(&steady(QDEVICE + 32 * time, faults));
+    }
+}
+
+/// The disk of node 1 still says that it works alone when node 2 has caught up, and so it starts alone.
+pub(crate) fn a_lone_writer_cannot_store_that_its_peer_is_back() {
+    let faults = "restart:2:15:0 state:1:30:13 power:1:35:25 power:2:60:50";
+    gaps(&steady(QDEVICE, faults));
+}
+
+/// The pair merges before the device has voted, and node 1 keeps quorum. It stalls before its hung
+/// pmxcfs has read of that turn.
+pub(crate) fn the_half_that_has_won_a_merge_stalls() {
+    let faults = "isolate:1:1.419:0 hang:1:1.035:0.872 stall:1:14.52:1.842";
+    for cluster in [QDEVICE + 4, PAIR + 4] {
+        for time in 0..10 {
+            gaps(&steady(cluster + 32 * time, faults));
+        }
+    }
 }

@@ -9,6 +9,8 @@ use crate::{
     arbitration,
     faults::{FaultKind, TimedFault},
     history::End,
+    rng::Rng,
+    runs::qdevice::Qdevice,
     world::{World, matrix::NAMES},
 };
 
@@ -31,6 +33,8 @@ pub(super) struct Cluster<'a> {
     /// The start of the faults.
     pub(super) start: Instant,
     active: Vec<TimedFault>,
+    /// With the dice for its delays.
+    qdevice: Option<(Qdevice, Rng)>,
 }
 
 impl<'a> Cluster<'a> {
@@ -53,6 +57,9 @@ impl<'a> Cluster<'a> {
         Self {
             round,
             start: world.now() + Duration::from_secs(5) + phase,
+            qdevice: round
+                .has_qdevice()
+                .then(|| (Qdevice::new(round.nodes), world.dice())),
             world,
             stacks,
             resets: BTreeSet::new(),
@@ -66,6 +73,9 @@ impl<'a> Cluster<'a> {
         while self.world.now() < end {
             self.update_faults();
             (0..self.round.nodes).for_each(|node| self.step(node));
+            if let Some((qdevice, dice)) = &mut self.qdevice {
+                qdevice.run(&self.active, dice, &mut self.world);
+            }
             self.check_fencers()?;
             let now = self.world.now();
             let edges = self.round.faults.iter().flat_map(|it| [it.start, it.end()]);

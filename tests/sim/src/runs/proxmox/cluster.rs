@@ -13,7 +13,7 @@ use crate::{
     faults::{FaultKind, TimedFault},
     history::End,
     rng::Rng,
-    runs::qdevice::{Condition, Qdevice},
+    runs::qdevice::Qdevice,
     world::World,
 };
 
@@ -29,8 +29,7 @@ pub(super) struct Cluster<'a> {
     pub(super) are_writers_on: bool,
     /// Since [`START`], the time in which a daemon has run and none has had quorum.
     pub(super) without_quorum: Duration,
-    /// With the time of its next turn.
-    qdevice: Option<(Qdevice, Instant)>,
+    qdevice: Option<Qdevice>,
     active: Vec<TimedFault>,
     dice: Rng,
 }
@@ -60,9 +59,7 @@ impl<'a> Cluster<'a> {
         };
         Self {
             round,
-            qdevice: round
-                .has_qdevice()
-                .then(|| (Qdevice::new(round.nodes), Instant::ZERO)),
+            qdevice: round.has_qdevice().then(|| Qdevice::new(round.nodes)),
             around: Surroundings {
                 world,
                 ledger: Ledger::default(),
@@ -81,7 +78,9 @@ impl<'a> Cluster<'a> {
         while self.around.world.now() < end {
             self.update_faults();
             (0..self.hosts.len()).for_each(|node| self.step(node));
-            let next_vote = self.step_qdevice();
+            let next_vote = self.qdevice.as_mut().map_or(Instant::NEVER, |qdevice| {
+                qdevice.run(&self.active, &mut self.dice, &mut self.around.world)
+            });
             let now = self.around.world.now();
             let hosts = self
                 .hosts
@@ -135,13 +134,6 @@ impl<'a> Cluster<'a> {
                 host.read_at = now + SLOW_WRITE;
             }
         }
-        let ledger = &mut self.around.ledger;
-        if let Some(group) = host.process.replica.quorate_group()
-            && 2 * group.len() == self.round.nodes
-            && !ledger.acknowledged.is_empty()
-        {
-            ledger.note_turn(group, now);
-        }
         if host.tick_at <= now {
             host.tick_at = now + Duration::from_secs(1);
             host.process.tick(&mut self.around.world);
@@ -155,32 +147,6 @@ impl<'a> Cluster<'a> {
             let burst = next_edge.map_or(Instant::NEVER, |at| at - BURST);
             host.write_at = (now + pause).min(burst.max(now + pause / 100));
         }
-    }
-
-    /// Returns the time of its next turn.
-    fn step_qdevice(&mut self) -> Instant {
-        use FaultKind::{Cut, Deaf, Freeze, Isolate, Mute, Power, Stall};
-        let condition = |node| {
-            if self.has(node, &[Stall, Freeze, Power]) {
-                Condition::Blocked
-            } else if self.has(node, &[Cut, Deaf, Isolate, Mute]) {
-                Condition::CutOff
-            } else {
-                Condition::Healthy
-            }
-        };
-        let conditions: Vec<_> = (0..self.round.nodes).map(condition).collect();
-        let Some((qdevice, due)) = &mut self.qdevice else {
-            return Instant::NEVER;
-        };
-        let world = &mut self.around.world;
-        if *due <= world.now() {
-            *due = world.now() + self.dice.duration(EVENT_TIME_MIN..VOTE_DELAY_MAX);
-            for (node, condition) in conditions.into_iter().enumerate() {
-                qdevice.step(node, condition, world);
-            }
-        }
-        *due
     }
 
     /// The number of processes that write on a node now.
@@ -285,6 +251,3 @@ impl<'a> Cluster<'a> {
 const BURST: Duration = Duration::from_millis(30);
 const SLOW_WRITE: Duration = Duration::from_millis(500);
 const EVENT_TIME_MIN: Duration = Duration::from_micros(20);
-
-/// After an outage, corosync-qdevice waits for a retransmission of TCP.
-const VOTE_DELAY_MAX: Duration = Duration::from_secs(1);

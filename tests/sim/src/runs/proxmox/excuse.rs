@@ -5,7 +5,7 @@ use std::time::Duration;
 use histories::LimitedExcuse;
 use protocol::Instant;
 
-use super::ledger::{Acknowledgement, Ledger, Turn};
+use super::ledger::{Acknowledgement, Ledger};
 
 /// Why a write may be lost. None applies to a single fault.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -18,8 +18,6 @@ pub enum Excuse {
     QuorumLostFirst,
     /// A node has returned with more failed writes than the others had made since.
     FailedWritesWon,
-    /// Two halves had quorum in turn, with the vote of corosync-qdevice.
-    QuorumInTurn,
 }
 
 impl LimitedExcuse for Excuse {
@@ -27,7 +25,6 @@ impl LimitedExcuse for Excuse {
         match self {
             Self::NotStored => 10,
             Self::QuorumLostFirst | Self::FailedWritesWon => 4,
-            Self::QuorumInTurn => 30,
         }
     }
 }
@@ -42,32 +39,6 @@ pub(super) struct Fork<'a> {
 }
 
 impl Fork<'_> {
-    /// Whether one half had quorum after the older write was sent, and the other half got it next,
-    /// before the newer write. A pmxcfs that runs reads its events within `lag`.
-    pub(super) fn is_of_turns(&self, lag: Duration) -> bool {
-        let is_handover = |first: &Turn, second: &Turn| {
-            first.half.iter().all(|node| !second.half.contains(node))
-                && (first.half == self.older.group || second.half == self.newer.group)
-                && self.older.write.sent <= first.until
-                && second.since <= self.completed()
-        };
-        let turns = &self.ledger.turns;
-        // A turn is dated by its pmxcfs. One that hung reads of it late, even after the next turn,
-        // together with the writes that it has begun with.
-        let is_read_late = |first: &Turn| {
-            first.half.contains(&self.older.write.node)
-                && first
-                    .half
-                    .iter()
-                    .all(|node| !self.newer.group.contains(node))
-                && (self.older.at..=self.older.at + lag).contains(&first.since)
-                && turns.iter().any(|second| second.half == self.newer.group)
-                && self.newer.at < self.older.at
-        };
-        turns.iter().any(is_read_late)
-            || (0..turns.len()).any(|at| turns[..at].iter().any(|it| is_handover(it, &turns[at])))
-    }
-
     /// Why no member of the newer group had stored the older write. One that runs is at most `lag`
     /// behind the writer.
     pub(super) fn excuse_of_members(&self, lag: Duration) -> Option<Excuse> {
@@ -141,22 +112,6 @@ mod tests {
             newer: &write(1, 30, &[1]),
             ledger,
         })
-    }
-
-    #[test]
-    fn turns_excuse_only_if_the_handover_lies_between_the_writes() {
-        let is_of_turns = |turns: &[(usize, u64, u64)]| {
-            let mut ledger = Ledger::default();
-            for &(node, since, until) in turns {
-                ledger.note_turn(&[node], at(since));
-                ledger.note_turn(&[node], at(until));
-            }
-            judge(&[0], &ledger, |fork| fork.is_of_turns(Duration::ZERO))
-        };
-        assert!(is_of_turns(&[(0, 5, 15), (1, 25, 35)]));
-        assert!(!is_of_turns(&[(0, 5, 15)]));
-        assert!(!is_of_turns(&[(1, 1, 3), (0, 5, 15)]));
-        assert!(!is_of_turns(&[(0, 5, 15), (1, 40, 50)]));
     }
 
     #[test]

@@ -32,14 +32,6 @@ pub(super) struct Acknowledgement {
     pub(super) group: Vec<usize>,
 }
 
-/// A time in which a group of half of the nodes had quorum, and no other half.
-#[derive(Debug)]
-pub(super) struct Turn {
-    pub(super) half: Vec<usize>,
-    pub(super) since: Instant,
-    pub(super) until: Instant,
-}
-
 /// A time in which a node's pmxcfs or daemon was stopped, dead or hung.
 #[derive(Debug)]
 pub(super) struct Outage {
@@ -63,8 +55,6 @@ pub(super) struct Ledger {
     pub(super) discarded: Vec<(usize, Instant)>,
     /// When a node read of a new ring or group, or a message of a synchronisation.
     pub(super) changes: Vec<(usize, Instant)>,
-    /// Since the first write, in their order.
-    pub(super) turns: Vec<Turn>,
     pub(super) outages: Vec<Outage>,
     /// When each fault began, except those of state directories.
     pub(super) strikes: Vec<Instant>,
@@ -104,18 +94,6 @@ impl Ledger {
         let shared = self.writes(first.database);
         failed.retain(|write| write.sent < first.write.sent && !shared.contains(write));
         failed.len() >= lost.len()
-    }
-
-    /// Notes that a group of half of the nodes has quorum now.
-    pub(super) fn note_turn(&mut self, half: &[usize], now: Instant) {
-        match self.turns.last_mut() {
-            Some(turn) if turn.half == half => turn.until = now,
-            _ => self.turns.push(Turn {
-                half: half.to_vec(),
-                since: now,
-                until: now,
-            }),
-        }
     }
 
     /// The acknowledged writes that the group of `newer` has lacked: `first`, and the later ones on

@@ -104,11 +104,6 @@ impl Replica {
         self.mode == Mode::Synced && self.members.len() == members
     }
 
-    /// The members of its group, if it can write.
-    pub(super) fn quorate_group(&self) -> Option<&[usize]> {
-        (self.is_quorate && self.mode == Mode::Synced).then_some(&self.members)
-    }
-
     /// Forgets the last membership. Pending writes fail.
     pub(super) fn reset(&mut self) {
         self.mode = Mode::Joining;

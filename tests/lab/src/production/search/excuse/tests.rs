@@ -31,9 +31,6 @@ const DELAYING: &str =
     "pacemaker-controld[495]:  warning: Delaying join-1 finalization while transition in progress";
 const PEER_LOST: &str = "pacemaker-controld[495]:  notice: Node node1 state is now lost";
 const QUORUM_LOST: &str = "pacemaker-controld[495]:  warning: Quorum lost";
-const ACQUIRED_ALONE: &str = "pacemaker-controld  [83] (quorum_notification_cb) \tnotice: Quorum acquired | membership=13 members=1";
-const ACQUIRED_BY_TWO: &str = "pacemaker-controld  [83] (quorum_notification_cb) \tnotice: Quorum acquired | membership=13 members=2";
-const RETAINED_ALONE: &str = "pacemaker-controld  [83] (quorum_notification_cb) \tinfo: Quorum retained | membership=9 members=1";
 
 fn at(second: u64) -> SystemTime {
     UNIX_EPOCH + Duration::from_secs(second)
@@ -125,22 +122,6 @@ fn a_kill_excuses_any_fencing_only_during_a_stop_on_that_node() {
     ];
     for (entries, expected) in cases {
         assert_eq!(excuse("power three", entries), expected, "{entries:?}");
-    }
-}
-
-#[test]
-fn a_turn_excuses_only_if_the_evicted_half_had_it_before_the_overlap() {
-    let turns = [(8, 2, RETAINED_ALONE), (15, 1, ACQUIRED_ALONE)];
-    assert_eq!(excuse("sbd qdevice", &turns), Some(Excuse::QuorumInTurn));
-    assert_eq!(excuse("sbd-disk qdevice", &turns), None);
-    assert_eq!(excuse("sbd arbiter", &turns), None);
-    for other in [
-        (15, 1, ACQUIRED_BY_TWO),
-        (15, 2, ACQUIRED_ALONE),
-        (5, 1, ACQUIRED_ALONE),
-        (31, 1, ACQUIRED_ALONE),
-    ] {
-        assert_eq!(excuse("sbd qdevice", &[turns[0], other]), None, "{other:?}");
     }
 }
 
