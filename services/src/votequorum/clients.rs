@@ -101,6 +101,19 @@ impl VoteClients {
         self.notify(out, |context| self.quorum(context, view, device));
     }
 
+    /// The same for one client.
+    pub(super) fn repeat_quorum(
+        &self,
+        client: ClientId,
+        view: &QuorumView,
+        device: &QuorumDevice,
+        out: &mut Outbox,
+    ) {
+        if let Some(&Some(context)) = self.contexts.get(&client) {
+            out.notify(client, self.quorum(context, view, device));
+        }
+    }
+
     /// Sends the expected votes, if they have changed.
     pub(super) fn announce_expected(&mut self, expected_votes: u32, out: &mut Outbox) {
         if self.expected_votes != expected_votes {

@@ -256,6 +256,11 @@ impl QuorumDevice {
         self.local.withheld()
     }
 
+    /// Whether it has answered for the installed ring, and has no vote for this node.
+    pub(super) fn is_refused(&self) -> bool {
+        self.local.is_refused()
+    }
+
     pub(super) fn follow_lease(&mut self, now: Instant, lease: &QuorumLease) {
         self.local.follow_lease(now, lease);
     }

@@ -236,6 +236,10 @@ impl LocalDevice {
         self.kept_vote = KeptVote::Lost;
     }
 
+    pub(super) fn is_refused(&self) -> bool {
+        self.state.polled && !self.has_vote
+    }
+
     pub(super) fn kept_vote(&self) -> KeptVote {
         self.kept_vote
     }

@@ -107,6 +107,26 @@ fn in_a_merge_the_node_with_the_vote_keeps_quorum() {
 }
 
 #[test]
+fn a_device_that_refuses_an_announced_ring_is_told_of_its_quorum_once_more() {
+    let (mut cluster, ..) = with_device();
+    let [device, bystander] = [1, 1].map(|node| cluster.listen(node).0);
+    form_alone(&mut cluster, &[1, 2]);
+    cluster.form(&[1, 2]);
+    cluster.settle();
+    let announced = cluster.told(bystander).pop().unwrap();
+    assert!(announced.starts_with("3 1"), "{announced}");
+    cluster.told(device);
+
+    let ring = cluster.ring(1);
+    for expected in [vec![announced], vec![]] {
+        assert_eq!(cluster.ask(device, poll(false, ring)), CsError::Ok);
+        cluster.settle();
+        assert_eq!(cluster.told(device), expected);
+        assert_eq!(cluster.told(bystander), [""; 0]);
+    }
+}
+
+#[test]
 fn a_device_has_its_codes() {
     let (mut cluster, first, second) = with_device();
     let (ring, old) = (cluster.ring(1), ClientRingId { nodeid: 1, seq: 1 });
