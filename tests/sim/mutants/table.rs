@@ -175,10 +175,12 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         }
         M::RingNeedsNoRecord => scenario!(a_half_waits_for_the_arbiters_disk),
         M::GroupNeedsNoRecord => scenario!(the_pmxcfs_of_a_pair_restart_in_turn),
-        M::OutdatedNodeTakesVote => scenario!(the_nodes_of_a_pair_reboot_in_turn),
         M::LosingHalfStaysCurrent => scenario!(the_half_that_has_won_a_merge_stalls),
         M::CurrentWithoutVote => scenario!(the_ports_of_a_pair_fail_in_turn),
-        M::MergeWithoutLeaseStaysCurrent | M::AbsentCopyStaysCurrent | M::RegainedVoteIsKept => {
+        M::OutdatedNodeTakesVote
+        | M::MergeWithoutLeaseStaysCurrent
+        | M::AbsentCopyStaysCurrent
+        | M::RegainedVoteIsKept => {
             vec![Probe::Scenario {
                 name: "the model of corosync-qdevice",
                 run: || a_group_has_the_writes(&[]),

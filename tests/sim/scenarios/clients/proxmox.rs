@@ -112,7 +112,7 @@ fn the_database_with_more_writes_wins_even_if_they_have_failed() {
 
 #[test]
 fn no_pair_writes_in_turn_by_reboots() {
-    plans::the_nodes_of_a_pair_reboot_in_turn();
+    plans::only_the_first_node_writes_alone("power:2:30:0 power:1:40:20");
 }
 
 #[test]

@@ -321,10 +321,6 @@ pub(crate) fn a_node_fails_before_it_has_updated_its_peer() {
     only_the_first_node_writes_alone("kill:2:10:0 hang:1:5:9.9 power:1:40:14");
 }
 
-pub(crate) fn the_nodes_of_a_pair_reboot_in_turn() {
-    only_the_first_node_writes_alone("power:2:30:0 power:1:40:20");
-}
-
 pub(crate) fn the_ports_of_a_pair_fail_in_turn() {
     only_the_first_node_writes_alone("isolate:2:25:0 isolate:1:40:25");
 }
