@@ -16,7 +16,14 @@ pub(super) fn check(timeline: &Timeline<'_>, found: &mut Found) {
         .filter(|node| arbiters_omit(local, *node) || nodes_omit(timeline, *node))
         .partition(|node| local.view.members.contains(node));
     if !absent.is_empty() {
-        let text = "could not start alone: the cluster has gone on without it, so it lacks changes";
+        // Unlike an arbiter, a node that is off does not hear of a force, and may still trust its record.
+        let verb = if local.arbiters().is_empty() {
+            "must not"
+        } else {
+            "could not"
+        };
+        let text =
+            format!("{verb} start alone: the cluster has gone on without it, so it lacks changes");
         found
             .add(Warning, Cause::NotCurrent, absent, text)
             .check("before you stop the running nodes, let it rejoin; or else start those first");

@@ -174,7 +174,8 @@ fn missing_votes(timeline: &Timeline<'_>, quorum: &Quorum) -> Option<String> {
     let mut nodes = absent(timeline.local);
     nodes.extend(&quorum.without_vote);
     let device = quorum.device.as_ref();
-    let lacks_device = device.is_some_and(|it| it.votes > 0 && !it.casts_vote);
+    let lacks_device =
+        device.is_some_and(|it| it.votes > 0 && !it.casts_vote && it.withheld.is_none());
     timeline.names.missing_votes(&nodes, lacks_device)
 }
 

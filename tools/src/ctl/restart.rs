@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use api::DlmUse;
+use api::{Device, DlmUse};
 use clap::Args;
 use corosync_client::admin::{ClientError, Command, Error, ErrorKind, Files, Members, NodeState};
 use diagnosis::printable;
@@ -255,7 +255,8 @@ fn would_end_quorum(local: &NodeState, node: u32) -> Failure {
 }
 
 fn without_device(local: &NodeState, label: &str) -> String {
-    if local.last_group().is_some() {
+    let has_vote = |device: &Device| device.casts_vote || device.withheld.is_some();
+    if local.last_group().is_some() && local.device().is_some_and(has_vote) {
         return could_not_take_over(label);
     }
     let has_arbiters = !local.arbiters().is_empty();

@@ -177,11 +177,12 @@ pub(crate) fn explain(daemon: &Client, state: &NodeState) -> Result<Explanation,
         });
     }
     let present = daemon.predict_quorum(&QuorumScenario::default())?;
+    let is_withheld = state.device().is_some_and(|it| it.withheld.is_some());
     Ok(Explanation {
         verdict: Some(present.rest),
         missing,
         sufficient: present.would_suffice,
-        device_suffices: present.device_would_suffice,
+        device_suffices: present.device_would_suffice && !is_withheld,
     })
 }
 

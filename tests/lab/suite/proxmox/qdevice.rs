@@ -31,10 +31,7 @@ fn a_node_that_has_worked_alone_starts_alone_and_the_other_waits() {
     bed.run(2, "systemctl stop corosync pve-cluster");
     bed.cut_power(2);
     await_write_alone(&mut bed, 1);
-    bed.await_condition(
-        1,
-        "corosyncctl doctor | grep 'node2.*could not start alone'",
-    );
+    bed.await_condition(1, "corosyncctl doctor | grep 'node2.*must not start alone'");
     bed.cut_power(1);
     bed.power_on(1);
     await_write_alone(&mut bed, 1);
@@ -122,9 +119,12 @@ fn start_pair(flavour: Flavour) -> Testbed {
 
 /// Waits until `doctor` explains why a node has no quorum, and returns all that it says.
 fn await_explanation(bed: &mut Testbed, node: u8, pattern: &str) -> String {
-    let doctor = "{ corosyncctl doctor || true; } | tr -s '\\n ' ' '";
+    let doctor =
+        "{ corosyncctl doctor || true; corosyncctl quorum explain || true; } | tr -s '\\n ' ' '";
     let said = bed.await_condition(node, &format!("{doctor} | grep '{pattern}'"));
-    assert!(!said.contains("casts no vote"), "{said}");
+    for blame in ["casts no vote", "or the vote of the quorum device"] {
+        assert!(!said.contains(blame), "{said}");
+    }
     said
 }
 
