@@ -84,6 +84,9 @@ pub enum Topology {
 }
 
 impl Setup {
+    /// Starts the server of corosync-qdevice without TLS, as the unit `qnetd`.
+    pub const START_QNETD: &str = "mkdir -p /run/corosync-qnetd && systemd-run --collect --unit qnetd corosync-qnetd -f -s off";
+
     /// This daemon with the defaults of a `corosync.conf`.
     #[must_use]
     pub fn new(fencing: Fencing, topology: Topology) -> Self {
@@ -185,10 +188,7 @@ impl Setup {
         match self.topology {
             Topology::ThreeNodes | Topology::FiveNodes | Topology::TwoNode => {}
             Topology::Qdevice => {
-                machines.run(
-                    spare,
-                    "mkdir -p /run/corosync-qnetd && systemd-run corosync-qnetd -f -s off",
-                );
+                machines.run(spare, Self::START_QNETD);
                 machines.run_on(&nodes, "systemctl enable corosync-qdevice");
             }
             Topology::Arbiter => {

@@ -7,19 +7,22 @@ use lab::{
     production::{
         Fencing::{self, DisklessSbd},
         Setup, Testbed,
-        Topology::ThreeNodes,
+        Topology::{Qdevice, ThreeNodes},
+        Tuning,
     },
     sandbox::Test,
     system_tests,
 };
 
-use super::{CONF, on_both, succeeds};
+use super::{CONF, IS_QUORATE, on_both, succeeds};
 use crate::production::{MACHINES, on_testbed};
 
 pub(super) fn tests() -> Vec<Test> {
     system_tests![
         [MACHINES] a_device_with_a_long_sync_timeout_is_added_under_diskless_sbd,
         [MACHINES] a_running_node_is_removed_by_a_reload_under_diskless_sbd,
+        [MACHINES] the_qdevice_restarts_for_a_lone_survivor_under_diskless_sbd,
+        [MACHINES] the_qdevice_restarts_for_a_node_that_has_booted_alone_under_diskless_sbd,
     ]
 }
 
@@ -43,6 +46,37 @@ fn a_running_node_is_removed_by_a_reload_under_diskless_sbd() {
         })
     });
     assert_eq!(reset, [vec![3], vec![]]);
+}
+
+fn the_qdevice_restarts_for_a_lone_survivor_under_diskless_sbd() {
+    assert_eq!(is_reset_by_restart_of_qnetd(&[2], &[]), [false, false]);
+}
+
+fn the_qdevice_restarts_for_a_node_that_has_booted_alone_under_diskless_sbd() {
+    assert_eq!(is_reset_by_restart_of_qnetd(&[1, 2], &[1]), [false, true]);
+}
+
+/// Whether node 1 is reset, after some nodes of a pair have `failed`, and some have `booted` again.
+fn is_reset_by_restart_of_qnetd(failed: &[NodeNumber], booted: &[NodeNumber]) -> [bool; 2] {
+    on_both(|flavour| {
+        let mut testbed = Testbed::start(Setup {
+            flavour,
+            tuning: Tuning::Guide,
+            ..Setup::new(DisklessSbd, Qdevice)
+        });
+        let machines = &mut testbed.machines;
+        failed.iter().for_each(|&node| machines.cut_power(node));
+        machines.power_on(booted);
+        machines.wait(1, "crm_mon -1 | grep 'DC: node1.*partition with quorum'");
+        machines.wait(1, "crm_mon -1 | grep 'OFFLINE.*node2'");
+        machines.run(3, "systemctl stop qnetd");
+        machines.wait(1, &format!("! {IS_QUORATE}"));
+        machines.run(3, Setup::START_QNETD);
+        let is_off = || (!machines.is_running(1)).then_some(());
+        let is_reset = eventually(Duration::from_secs(40), is_off).is_some();
+        assert!(is_reset || succeeds(machines, 1, IS_QUORATE));
+        is_reset
+    })
 }
 
 fn setup(flavour: Flavour, fencing: Fencing) -> Setup {
