@@ -63,6 +63,8 @@ pub struct RoundResult {
     pub without_quorum: Duration,
     /// The groups of half of the nodes that have acknowledged writes, in their order.
     pub writing_halves: Vec<Vec<usize>>,
+    /// How often a pmxcfs has read a write without quorum, which makes it leave its group.
+    pub discarded_writes: usize,
 }
 
 /// All nodes must write again within this time after the last fault.
@@ -199,6 +201,7 @@ impl Round {
             gaps: hosts.map(|node| longest_gap(ledger, node)).collect(),
             without_quorum: cluster.without_quorum,
             writing_halves,
+            discarded_writes: ledger.discarded.len(),
         })
     }
 

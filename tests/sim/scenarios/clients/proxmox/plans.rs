@@ -142,8 +142,8 @@ pub(crate) fn pmxcfs_sleeps_through_an_eviction() {
     play(THREE, 4, "cut:1:9:0 hang:1:12:1");
 }
 
-/// The token returns after the leases have expired, and before the ring ends. A pmxcfs that
-/// discarded a write would leave, and need at least 6 s more.
+/// The token returns after the leases have expired, and before the ring ends. No pmxcfs may
+/// discard a write then.
 pub(crate) fn the_switch_returns_at_the_last_moment() {
     // A lease is a 65th shorter than the token timeout, so a long timeout makes that easy to hit.
     for faults in [
@@ -155,10 +155,11 @@ pub(crate) fn the_switch_returns_at_the_last_moment() {
         let timing = &mut round.options.timing;
         timing.token_timeout = Duration::from_secs(130);
         timing.peer_timeout = Duration::from_secs(130);
-        let gaps = gaps(&round);
+        let result = round.play().unwrap_or_else(|story| panic!("{story}"));
+        assert_eq!((result.excuse, result.discarded_writes), (None, 0));
         assert!(
-            gaps.iter().all(|gap| *gap < 132),
-            "gaps: {gaps:?} after {faults}"
+            result.gaps.iter().all(|gap| gap.as_secs() < 132),
+            "{result:?} after {faults}"
         );
     }
 }
