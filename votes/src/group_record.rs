@@ -212,6 +212,8 @@ pub enum KeptVote {
     Regained,
     /// It has, also for the present ring.
     Cast,
+    /// That ring has renewed the lease since, so no other half is about to get quorum.
+    Confirmed,
     /// It had for the last ring, and has yet to vote for this one.
     Awaited,
 }
@@ -219,7 +221,7 @@ pub enum KeptVote {
 impl KeptVote {
     /// Whether there has been no gap.
     pub fn is_kept(self) -> bool {
-        matches!(self, Self::Cast | Self::Awaited)
+        matches!(self, Self::Cast | Self::Confirmed | Self::Awaited)
     }
 
     /// corosync-qdevice has voted for the present ring.
@@ -227,29 +229,30 @@ impl KeptVote {
         if mutant!(RegainedVoteIsKept) {
             *self = Self::Cast;
         }
-        *self = if self.is_kept() {
-            Self::Cast
-        } else {
-            Self::Regained
+        *self = match *self {
+            Self::Lost | Self::Regained => Self::Regained,
+            Self::Awaited | Self::Cast => Self::Cast,
+            Self::Confirmed => Self::Confirmed,
         };
     }
 
-    /// The lease has been renewed after the vote has returned.
+    /// The present ring has quorum, and has renewed the lease after its vote.
     pub fn note_renewal(&mut self) {
-        if *self == Self::Regained {
-            *self = Self::Cast;
+        if matches!(self, Self::Regained | Self::Cast) {
+            *self = Self::Confirmed;
         }
     }
 
-    /// A ring is installed. corosync-qdevice drops the answers for earlier ones, so if it has not voted
-    /// for the last ring, this node may never hear of a refusal.
+    /// A ring is installed. corosync-qdevice drops the answers for earlier ones, so unless the last ring
+    /// has had quorum with its vote, this node may never hear of a refusal. With `lms`, that can even
+    /// follow a vote.
     pub fn begin_ring(&mut self) {
         if mutant!(UnansweredRingKeepsVote) {
             return;
         }
         *self = match self {
-            Self::Cast => Self::Awaited,
-            Self::Awaited | Self::Regained | Self::Lost => Self::Lost,
+            Self::Confirmed => Self::Awaited,
+            Self::Cast | Self::Awaited | Self::Regained | Self::Lost => Self::Lost,
         };
     }
 }

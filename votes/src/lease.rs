@@ -275,9 +275,10 @@ impl QuorumLease {
         None
     }
 
-    /// Whether the lease is valid, and counts from this `time` or a later one.
+    /// Whether the lease is valid, counts from this `time` or a later one, and waits for no lost node.
     pub fn is_renewed_since(&self, now: Instant, time: Instant) -> bool {
         self.is_valid(now)
+            && !self.is_delayed()
             && self
                 .poll_timeout()
                 .is_none_or(|end| end >= time + self.length)

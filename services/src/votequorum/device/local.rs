@@ -26,8 +26,8 @@ pub(super) struct LocalDevice {
     /// node casts it.
     has_vote: bool,
     kept_vote: KeptVote,
-    /// When the last gap in that vote ended.
-    regained_at: Instant,
+    /// When it began to vote for the installed ring.
+    voted_at: Instant,
     /// Why that vote does not count on this node.
     objection: Option<DeviceLoss>,
     /// Until then, polls may have waited out a long pause of this daemon, or pass on an answer of the
@@ -209,8 +209,8 @@ impl LocalDevice {
         self.deadline = Some(now + timeout);
         self.state.alive = true;
         self.state.polled = true;
-        if casts && self.kept_vote == KeptVote::Lost {
-            self.regained_at = now;
+        if casts && !self.has_vote {
+            self.voted_at = now;
         }
         self.set_vote(casts);
     }
@@ -226,7 +226,7 @@ impl LocalDevice {
     }
 
     pub(super) fn follow_lease(&mut self, now: Instant, lease: &QuorumLease) {
-        if lease.is_renewed_since(now, self.regained_at) {
+        if lease.is_renewed_since(now, self.voted_at) {
             self.kept_vote.note_renewal();
         }
     }
@@ -390,8 +390,10 @@ mod tests {
         device.ask_again();
         assert!(!device.withhold(None), "it has not voted for this ring");
         assert!(device.kept_vote().is_kept());
+        device.poll(Instant::ZERO, true, DeviceSettings::TIMEOUT);
+        assert!(device.kept_vote().is_kept());
         device.ask_again();
-        assert!(!device.kept_vote().is_kept());
+        assert!(!device.kept_vote().is_kept(), "that ring had no quorum");
     }
 
     #[test]
